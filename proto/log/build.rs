@@ -1,11 +1,89 @@
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::{env, fs};
+
 use muster_proto_generate::{Result, builder, compile};
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
+use prost_types::field_descriptor_proto::Label;
 
 /// Messages with secrets. `lib.rs` implements `Debug` for them.
 const SECRET: &[&str] = &[".muster.log.v1.License"];
+
+/// The fields `*_us` that hold a length of time. All others hold a point in time.
+const DURATIONS: &[&str] = &[
+    "CountWrongPassword.interval",
+    "DayTotals.down",
+    "DayTotals.excused",
+    "DayTotals.planned",
+    "DayTotals.silent",
+    "FailedCondition.tolerated",
+    "FleetEvent.duration",
+    "Protection.period",
+    "RestartLease.pause_max",
+    "Silence.duration",
+];
+
+/// The points in time for which zero means that there is none.
+const OPTIONAL_TIMES: &[&str] = &[
+    "AccessPolicy.end",
+    "Account.asserted",
+    "Account.claimed",
+    "Account.cluster_login",
+    "Account.groups_removed",
+    "ClientOwner.unused_until",
+    "DirectoryStatus.displaced",
+    "DirectoryStatus.left_first",
+    "Disruption.recovering_since",
+    "Downtime.end",
+    "FailedDelivery.next",
+    "GroupsClaim.claimed",
+    "Incident.calm_since",
+    "Incident.last_seen",
+    "IssueUserToken.id_token_issued",
+    "KnownUser.groups_seen",
+    "ManagedCluster.enrolled",
+    "ManagedCluster.lost_policies",
+    "ManagedCluster.second_agent_seen",
+    "ManagementCounters.rollback",
+    "Person.asserted",
+    "Person.claimed",
+    "ReceiverRecord.failing_since",
+    "ReceiverRecord.skipped",
+    "RecipientRecord.failing_since",
+    "RefreshRecord.lease_ends",
+    "UserLock.id_tokens_ended",
+];
 
 fn main() -> Result {
     // The box keeps each command in memory small.
     let builder = builder(SECRET).bytes(".").boxed(".muster.log.v1.IssueCode.session");
     let builder = builder.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
-    compile(builder, &["muster/log"], &[])
+    compile(builder, &["muster/log"], &[])?;
+    generate_time_fields()
+}
+
+/// Writes a call of the macro in `time_fields.rs` for each single field whose name ends with `_us`.
+fn generate_time_fields() -> Result {
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo has not set OUT_DIR")?);
+    let set = FileDescriptorSet::decode(fs::read(out.join("descriptors.bin"))?.as_slice())?;
+
+    let mut code = String::new();
+    for message in set.file.iter().flat_map(|file| &file.message_type) {
+        for field in message.field.iter().filter(|field| field.label() != Label::Repeated) {
+            let Some(name) = field.name().strip_suffix("_us") else { continue };
+            let message = message.name();
+            let path = format!("{message}.{name}");
+            let rust_type = if DURATIONS.contains(&path.as_str()) {
+                "Duration"
+            } else if field.proto3_optional() || OPTIONAL_TIMES.contains(&path.as_str()) {
+                "Option<LogTime>"
+            } else {
+                "LogTime"
+            };
+            let methods = format!("{name}, set_{name}, with_{name}");
+            writeln!(code, "time_field!({message}, {name}_us, {rust_type}, {methods});")?;
+        }
+    }
+    Ok(fs::write(out.join("time_fields.rs"), code)?)
 }

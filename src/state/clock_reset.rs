@@ -4,7 +4,7 @@
 use muster_log::record::Kind;
 use muster_log::{
     ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, ManagementRecords,
-    MonitoringRecord, Protection, ReceiverRecord, Record, Silence,
+    MonitoringRecord, ReceiverRecord, Record, Silence,
 };
 
 use crate::snapshot::StateLoadError;
@@ -21,7 +21,7 @@ impl State {
         }
         self.auth.delete_logins();
         self.identity.delete_keys_and_sessions();
-        let reset = ClockReset { old: self.time.as_micros(), now: now.as_micros() };
+        let reset = ClockReset { old: self.time, now };
         State::from_records(self.records().map(|record| reset.record(record)))
     }
 }
@@ -29,36 +29,39 @@ impl State {
 #[derive(Clone, Copy)]
 struct ClockReset {
     /// The time of the state, which is too far ahead.
-    old: u64,
-    now: u64,
+    old: LogTime,
+    now: LogTime,
 }
 
 impl ClockReset {
-    fn adjust_past(self, time: &mut u64) {
-        *time = (*time).min(self.now);
+    /// The new time of an event.
+    fn past(self, time: LogTime) -> LogTime {
+        time.min(self.now)
     }
 
-    /// Adjusts an expiry; 0 = never.
-    fn adjust_expiry(self, time: &mut u64) {
-        if *time > self.old {
-            *time = *time - self.old + self.now;
-        }
+    fn past_if_any(self, time: Option<LogTime>) -> Option<LogTime> {
+        time.map(|time| self.past(time))
+    }
+
+    /// The new time of an expiry. What has not expired keeps its remaining time.
+    fn expiry(self, time: LogTime) -> LogTime {
+        if time > self.old { self.now + (time - self.old) } else { time }
     }
 
     /// Keeps only the downtimes that ended before the clock was wrong.
     fn health(self, old: &ClusterHealth) -> Option<ClusterHealth> {
-        let is_past = |it: &&Downtime| (1..=self.now).contains(&it.end_us);
+        let is_past = |it: &&Downtime| it.end().is_some_and(|end| end <= self.now);
         let health = ClusterHealth {
             has_incidents: old.has_incidents,
             protection: old
                 .protection
-                .clone()
-                .map(|old| Protection { renewed_us: old.renewed_us.min(self.now), ..old }),
+                .as_ref()
+                .map(|old| old.clone().with_renewed(self.past(old.renewed()))),
             downtimes: old.downtimes.iter().filter(is_past).cloned().collect(),
-            days: old.days.iter().filter(|day| day.end_us <= self.now).copied().collect(),
-            downtimes_known_since_us: old.downtimes_known_since_us.min(self.now),
+            days: old.days.iter().filter(|day| day.end() <= self.now).copied().collect(),
             ..ClusterHealth::default()
-        };
+        }
+        .with_downtimes_known_since(old.downtimes_known_since().min(self.now));
         (health != ClusterHealth::default()).then_some(health)
     }
 
@@ -66,74 +69,77 @@ impl ClockReset {
     /// schedule again.
     fn maintenance(self, window: &mut Silence) {
         if !window.schedule.is_empty() {
-            window.start_us = 0;
-            window.end_us = 0;
+            window.set_start(LogTime::NEVER);
+            window.set_end(LogTime::NEVER);
             window.is_waiting = true;
         } else if !window.is_waiting {
-            self.adjust_expiry(&mut window.end_us);
+            window.set_end(self.expiry(window.end()));
         }
     }
 
     fn incident(self, incident: &mut Incident) {
-        self.adjust_past(&mut incident.last_seen_us);
-        self.adjust_past(&mut incident.calm_since_us);
+        incident.set_last_seen(self.past_if_any(incident.last_seen()));
+        incident.set_calm_since(self.past_if_any(incident.calm_since()));
         let events = incident.updates.iter_mut().filter_map(|it| it.event.as_mut());
-        events.for_each(|event| self.adjust_past(&mut event.time_us));
+        events.for_each(|event| event.set_time(self.past(event.time())));
     }
 
     /// Revisions stay: agents have them, and further ones are greater anyway.
     fn management(self, records: &mut ManagementRecords) {
         if let Some(counters) = &mut records.counters {
-            self.adjust_past(&mut counters.license_changed_us);
-            self.adjust_expiry(&mut counters.id_tokens_until_us);
+            counters.set_license_changed(self.past(counters.license_changed()));
+            counters.set_id_tokens_until(self.expiry(counters.id_tokens_until()));
         }
 
         // The log will have commands at these times after all.
-        records.gaps.retain(|gap| gap.until_us <= self.now);
+        records.gaps.retain(|gap| gap.until() <= self.now);
 
         for cluster in &mut records.clusters {
-            let requested = cluster.rotation.as_mut().map(|it| &mut it.requested_us);
-            let times = [
-                &mut cluster.enrolled_us,
-                &mut cluster.reported_us,
-                &mut cluster.rotated_us,
-                &mut cluster.pachd_seen_us,
-            ];
-            times.into_iter().chain(requested).for_each(|time| self.adjust_past(time));
+            cluster.set_enrolled(self.past_if_any(cluster.enrolled()));
+            cluster.set_reported(self.past(cluster.reported()));
+            cluster.set_rotated(self.past(cluster.rotated()));
+            cluster.set_pachd_seen(self.past(cluster.pachd_seen()));
+            if let Some(rotation) = &mut cluster.rotation {
+                rotation.set_requested(self.past(rotation.requested()));
+            }
         }
 
         for policy in &mut records.policies {
-            self.adjust_past(&mut policy.updated_us);
+            policy.set_updated(self.past(policy.updated()));
         }
         for token in &mut records.enrollment_tokens {
-            self.adjust_past(&mut token.created_us);
+            token.set_created(self.past(token.created()));
             // An expired token stays expired.
-            token.expires_us = token.expires_us.checked_sub(self.old).map_or(0, |it| self.now + it);
+            if token.expires() < self.old {
+                token.set_expires(LogTime::NEVER);
+            } else {
+                token.set_expires(self.now + (token.expires() - self.old));
+            }
         }
 
         for lock in &mut records.locks {
-            self.adjust_past(&mut lock.locked_us);
-            self.adjust_past(&mut lock.unlocked_us);
-            self.adjust_past(&mut lock.id_tokens_ended_us);
-            self.adjust_expiry(&mut lock.id_tokens_until_us);
+            lock.set_locked(self.past(lock.locked()));
+            lock.set_unlocked(self.past(lock.unlocked()));
+            lock.set_id_tokens_ended(self.past_if_any(lock.id_tokens_ended()));
+            lock.set_id_tokens_until(self.expiry(lock.id_tokens_until()));
         }
         for user in &mut records.users {
-            self.adjust_past(&mut user.seen_us);
-            self.adjust_past(&mut user.groups_seen_us);
+            user.set_seen(self.past(user.seen()));
+            user.set_groups_seen(self.past_if_any(user.groups_seen()));
         }
     }
 
     fn cluster(self, cluster: &mut ClusterRecord) {
-        self.adjust_past(&mut cluster.created_at_us);
-        self.adjust_past(&mut cluster.last_heartbeat_us);
-        self.adjust_expiry(&mut cluster.previous_until_us);
+        cluster.set_created_at(self.past(cluster.created_at()));
+        cluster.set_last_heartbeat(self.past(cluster.last_heartbeat()));
+        cluster.set_previous_until(self.expiry(cluster.previous_until()));
         if let Some(attributes) = &mut cluster.attributes {
-            self.adjust_past(&mut attributes.maintenance_since_us);
-            self.adjust_expiry(&mut attributes.maintenance_until_us);
-            self.adjust_expiry(&mut attributes.muted_until_us);
+            attributes.set_maintenance_since(self.past(attributes.maintenance_since()));
+            attributes.set_maintenance_until(self.expiry(attributes.maintenance_until()));
+            attributes.set_muted_until(self.expiry(attributes.muted_until()));
             for silence in &mut attributes.silences {
-                self.adjust_past(&mut silence.start_us);
-                self.adjust_expiry(&mut silence.end_us);
+                silence.set_start(self.past(silence.start()));
+                silence.set_end(self.expiry(silence.end()));
             }
         }
         // The health is evaluated again with a full grace period, which also updates the incidents.
@@ -141,7 +147,7 @@ impl ClockReset {
     }
 
     fn deleted_cluster(self, deleted: &mut DeletedClusterRecord) {
-        self.adjust_past(&mut deleted.deleted_us);
+        deleted.set_deleted(self.past(deleted.deleted()));
         if let Some(cluster) = &mut deleted.cluster {
             self.cluster(cluster);
         }
@@ -149,14 +155,14 @@ impl ClockReset {
 
     fn monitoring(self, record: &mut MonitoringRecord) {
         if let Some(own) = &mut record.own_timeline {
-            own.periods.retain(|period| period.start_us.max(period.end_us) <= self.now);
-            own.days.retain(|day| day.end_us <= self.now);
-            self.adjust_past(&mut own.known_since_us);
+            own.periods.retain(|period| period.end().unwrap_or(period.start()) <= self.now);
+            own.days.retain(|day| day.end() <= self.now);
+            own.set_known_since(self.past(own.known_since()));
         }
         record.maintenance.iter_mut().for_each(|window| self.maintenance(window));
-        record.available_until_us = 0;
+        record.set_available_until(LogTime::NEVER);
         record.term = 0;
-        record.fleet_disrupted_us = 0;
+        record.set_fleet_disrupted(LogTime::NEVER);
         record.outages.clear();
         record.longest_gap = None;
         record.disruptions.clear();
@@ -165,51 +171,67 @@ impl ClockReset {
     }
 
     fn receiver(self, receiver: &mut ReceiverRecord) {
-        self.adjust_expiry(&mut receiver.previous_until_us);
-        self.adjust_past(&mut receiver.failing_since_us);
-        self.adjust_past(&mut receiver.repeated_us);
-        self.adjust_past(&mut receiver.skipped_us);
+        receiver.set_previous_until(self.expiry(receiver.previous_until()));
+        receiver.set_failing_since(self.past_if_any(receiver.failing_since()));
+        receiver.set_repeated(self.past(receiver.repeated()));
+        receiver.set_skipped(self.past_if_any(receiver.skipped()));
         receiver.recipients.clear();
-        receiver.paused_until_us = 0;
+        receiver.set_paused_until(LogTime::NEVER);
         // Retries in the future become due now.
-        receiver.failed.iter_mut().for_each(|it| self.adjust_past(&mut it.next_us));
-        receiver.results.iter_mut().for_each(|it| self.adjust_past(&mut it.time_us));
+        for it in &mut receiver.failed {
+            it.set_next(self.past_if_any(it.next()));
+        }
+        for it in &mut receiver.results {
+            it.set_time(self.past(it.time()));
+        }
     }
 
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
-            Some(Kind::RestartLease(lease)) => lease.granted_us = 0,
+            Some(Kind::RestartLease(lease)) => lease.set_granted(LogTime::NEVER),
             Some(Kind::Summary(it)) => {
-                it.time_us = self.now;
-                self.adjust_past(&mut it.clusters_forgotten_until_us);
+                it.set_time(self.now);
+                it.set_clusters_forgotten_until(self.past(it.clusters_forgotten_until()));
             }
-            Some(Kind::Enterprise(it)) => self.adjust_past(&mut it.last_heartbeat_us),
+            Some(Kind::Enterprise(it)) => it.set_last_heartbeat(self.past(it.last_heartbeat())),
             Some(Kind::Clusters(it)) => {
                 for cluster in &mut it.clusters {
                     self.cluster(cluster);
                 }
             }
             Some(Kind::Answers(it)) => {
-                it.answers.iter_mut().for_each(|answer| self.adjust_past(&mut answer.answered_us));
+                for answer in &mut it.answers {
+                    answer.set_answered(self.past(answer.answered()));
+                }
             }
             Some(Kind::Tokens(it)) => {
-                it.tokens.iter_mut().for_each(|token| self.adjust_expiry(&mut token.expires_us));
+                for token in &mut it.tokens {
+                    token.set_expires(self.expiry(token.expires()));
+                }
             }
             Some(Kind::EndedTokens(it)) => {
-                it.tokens.iter_mut().for_each(|token| self.adjust_expiry(&mut token.expires_us));
+                for token in &mut it.tokens {
+                    token.set_expires(self.expiry(token.expires()));
+                }
             }
-            Some(Kind::Quarantine(it)) => self.adjust_past(&mut it.since_us),
+            Some(Kind::Quarantine(it)) => it.set_since(self.past(it.since())),
             Some(Kind::Strays(it)) => {
-                it.strays.iter_mut().for_each(|stray| self.adjust_past(&mut stray.last_us));
+                for stray in &mut it.strays {
+                    stray.set_last(self.past(stray.last()));
+                }
             }
             Some(Kind::Monitoring(it)) => self.monitoring(it),
             Some(Kind::FleetEvents(it)) => {
-                it.events.iter_mut().for_each(|event| self.adjust_past(&mut event.time_us));
+                for event in &mut it.events {
+                    event.set_time(self.past(event.time()));
+                }
             }
             Some(Kind::IncidentCounters(it)) => it.bursts.clear(),
             Some(Kind::Incidents(it)) => it.incidents.iter_mut().for_each(|it| self.incident(it)),
             Some(Kind::DeletedAttributes(it)) => {
-                it.clusters.iter_mut().for_each(|it| self.adjust_past(&mut it.deleted_us));
+                for it in &mut it.clusters {
+                    it.set_deleted(self.past(it.deleted()));
+                }
             }
             Some(Kind::DeletedClusters(it)) => {
                 it.clusters.iter_mut().for_each(|deleted| self.deleted_cluster(deleted));
@@ -220,27 +242,31 @@ impl ClockReset {
                 }
             }
             Some(Kind::Audit(it)) => {
-                self.adjust_past(&mut it.window_began_us);
-                self.adjust_past(&mut it.deleted_until_us);
-                self.adjust_past(&mut it.changes_deleted_until_us);
+                it.set_window_began(self.past(it.window_began()));
+                it.set_deleted_until(self.past(it.deleted_until()));
+                it.set_changes_deleted_until(self.past(it.changes_deleted_until()));
             }
             Some(Kind::EndedGrants(it)) => {
-                it.ended.iter_mut().for_each(|grant| self.adjust_expiry(&mut grant.until_us));
+                for grant in &mut it.ended {
+                    grant.set_until(self.expiry(grant.until()));
+                }
             }
             Some(Kind::Memberships(it)) => {
-                it.memberships.iter_mut().for_each(|it| self.adjust_past(&mut it.claim_reduced_us));
+                for it in &mut it.memberships {
+                    it.set_claim_reduced(self.past(it.claim_reduced()));
+                }
             }
             Some(Kind::Clients(it)) => {
                 for client in &mut it.clients {
-                    self.adjust_expiry(&mut client.previous_secret_until_us);
+                    client.set_previous_secret_until(self.expiry(client.previous_secret_until()));
                     if let Some(owner) = &mut client.owner {
-                        owner.named_us = 0;
-                        owner.unused_until_us = 0;
+                        owner.set_named(LogTime::NEVER);
+                        owner.set_unused_until(None);
                     }
                 }
             }
             Some(Kind::Management(it)) => self.management(it),
-            Some(Kind::UnusedRootToken(it)) => self.adjust_expiry(&mut it.until_us),
+            Some(Kind::UnusedRootToken(it)) => it.set_until(self.expiry(it.until())),
             // Records without times, or whose times must not change: licenses expire at an absolute
             // time, and the hashes of the audit log include its times.
             Some(

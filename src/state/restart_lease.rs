@@ -43,8 +43,8 @@ impl ReplicatedCommand for GrantRestartLease {
             return Err(rejection::with_subject(RejectionKind::VersionDiffers, "restart lease"));
         }
 
-        let granted_us = state.time.as_micros();
-        state.restart_lease = Some(Arc::new(RestartLease { granted_us, ..lease }));
+        let granted = state.time;
+        state.restart_lease = Some(Arc::new(lease.with_granted(granted)));
         Ok(DONE)
     }
 }

@@ -97,7 +97,7 @@ impl Agent {
             return;
         }
 
-        let stored = state.management().policies().iter().map(|it| it.updated_us);
+        let stored = state.management().policies().iter().map(|it| it.updated.as_micros());
         let stored = stored.max().unwrap_or(0);
         if stored < self.policies_stored_us {
             let text = "the agent has got policies that were replaced before";

@@ -83,7 +83,7 @@ impl Provider {
             if lease.generation < family.generation {
                 return Ok(false);
             }
-            if family.lease_ends() <= now {
+            if family.lease_ends().is_none_or(|end| end <= now) {
                 match self.execute(lease.clone(), request.origin, request.deadline).await {
                     Ok(()) => return Ok(true),
                     Err(CallError::Rejected(_)) => (),

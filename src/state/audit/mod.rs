@@ -142,8 +142,9 @@ impl AuditLog {
 
     /// The time of the newest record that has left the hash chain.
     pub fn unchained_until(&self) -> LogTime {
-        let reserved = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.time_us);
-        self.deletions().records_until.max(LogTime::from_micros(reserved))
+        let reserved =
+            self.reserve.before(u64::MAX).next_back().map_or(LogTime::NEVER, AuditRecord::time);
+        self.deletions().records_until.max(reserved)
     }
 
     /// Whether each new record displaces one from the chain.
@@ -249,8 +250,7 @@ impl AuditLog {
     fn append(&mut self, at: AppliedEntry, event: AuditRecord) {
         let last = self.last();
         let sequence = last.sequence.saturating_add(1);
-        let mut record =
-            AuditRecord { sequence, time_us: at.time.as_micros(), index: at.index, ..event };
+        let mut record = AuditRecord { sequence, index: at.index, ..event }.with_time(at.time);
         record.hash = chain::hash(&last.hash, &record).to_vec().into();
         let record = Arc::new(record);
         self.push(Arc::clone(&record));

@@ -54,7 +54,9 @@ impl ReplicatedCommand for IssueRobotToken {
 
         let expires = if ttl == 0 { LogTime::NEVER } else { entry.time + Duration::from_secs(ttl) };
         auth.tokens.insert(digest, &subject, expires, entry.index);
-        Ok(reply::Kind::TokenIssued(TokenIssued { expires_us: expires.as_micros(), subject }))
+        Ok(reply::Kind::TokenIssued(
+            TokenIssued { subject, ..TokenIssued::default() }.with_expires(expires),
+        ))
     }
 }
 

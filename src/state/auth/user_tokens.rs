@@ -63,10 +63,10 @@ impl ReplicatedCommand for IssueUserToken {
         if let Some(digest) = &login {
             state.auth.logins.remove(digest);
         }
-        Ok(reply::Kind::TokenIssued(TokenIssued {
-            expires_us: expires.as_micros(),
-            subject: self.subject.clone(),
-        }))
+        Ok(reply::Kind::TokenIssued(
+            TokenIssued { subject: self.subject.clone(), ..TokenIssued::default() }
+                .with_expires(expires),
+        ))
     }
 }
 
@@ -84,16 +84,11 @@ fn check_not_revoked(command: &IssueUserToken, state: &State) -> Result<(), Reje
     let locks = state.management.locks();
     locks.require_unlocked(user)?;
 
-    let Some(issued) = id_token_time(command) else { return Ok(()) };
+    let Some(issued) = command.id_token_issued() else { return Ok(()) };
     if state.identity.revoked_grants().covers(user, issued) || locks.covers(user, issued) {
         return Err(rejection::new(RejectionKind::TokenRevoked));
     }
     Ok(())
-}
-
-/// When the ID token was issued, if the command has that time.
-fn id_token_time(command: &IssueUserToken) -> Option<LogTime> {
-    if command.id_token_issued_us == 0 { None } else { Some(command.id_token_issued()) }
 }
 
 /// Without an active license, only administrators can log in. From feature level 5, that includes
@@ -115,10 +110,10 @@ fn check_license(state: &State, user: &str, claim: Option<&GroupsClaim>) -> Resu
 fn update_groups(command: &IssueUserToken, state: &mut State, claim: &GroupsClaim) {
     let user = &command.subject;
     let now = state.time;
-    let issued = id_token_time(command).unwrap_or(now).min(now);
+    let issued = command.id_token_issued().unwrap_or(now).min(now);
 
     if state.has(Feature::Accounts) {
-        let claimed_at = if claim.claimed_us > 0 { claim.claimed().min(now) } else { issued };
+        let claimed_at = claim.claimed().unwrap_or(issued).min(now);
         groups::apply_newest_claim(&mut state.auth.groups, user, claim, claimed_at);
     } else if state.has(Feature::RevokedGrants) {
         earlier_levels::auth::apply_claim_keeping_removals(

@@ -216,18 +216,18 @@ impl State {
         }
 
         let is_repair_over = status.repaired() + WINDOW < brake.now;
-        let mut holds = status.holds;
-        holds.retain(|hold| status.repaired_us < hold.since_us || !is_repair_over);
+        let mut holds = status.holds.clone();
+        holds.retain(|hold| status.repaired() < hold.since() || !is_repair_over);
 
         // A group may turn out to have no roles. What was held together with it is then judged again.
         let is_harmless = self.harmless_reasons(brake.reported);
         let mut void_times = BTreeSet::new();
         for hold in &holds {
             if hold.reason.as_ref().is_some_and(|it| is_harmless(&Reason::from_message(it))) {
-                void_times.insert(hold.since_us);
+                void_times.insert(hold.since());
             }
         }
-        holds.retain(|hold| !void_times.contains(&hold.since_us));
+        holds.retain(|hold| !void_times.contains(&hold.since()));
         holds.iter().filter_map(|hold| hold.reason.as_ref()).map(Reason::from_message).collect()
     }
 
@@ -265,7 +265,7 @@ impl State {
         for account in self.accounts_at(connector) {
             let recent = account.last_removal.as_ref().filter(|removal| {
                 removal.counts_for_brake
-                    && removal.removed_us > directory.status.approved_us
+                    && removal.removed() > directory.status.approved()
                     && removal.removed() + WINDOW > oldest
             });
             if recent.is_some() || !is_absent(account) {

@@ -12,7 +12,7 @@ use super::reported::Reported;
 use super::scim::{GroupNames, ScimTable, content_of};
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::{current_address, held_addresses};
+use crate::identity::addresses::{current_address, held_addresses, last_login};
 use crate::{LogTime, State, limits};
 
 /// Some providers send only changes, and a small team may have none for weeks.
@@ -79,12 +79,12 @@ impl State {
         let status = self.directory_status(connector);
         let mut gaps = Vec::new();
         match protocol {
-            Protocol::Scim(_) if status.scim_refused_us > status.scim_request_us => {
+            Protocol::Scim(_) if status.scim_refused() > status.scim_request() => {
                 gaps.push(Gap::of_directory(GapKind::ScimRefused));
             }
             Protocol::Scim(_) => {}
             Protocol::Ldap => {
-                let unreadable = status.unreadable.filter(|sample| sample.total > 0);
+                let unreadable = status.unreadable.clone().filter(|sample| sample.total > 0);
                 gaps.extend(unreadable.map(|sample| Gap {
                     kind: GapKind::StateUnreadable,
                     total: sample.total,
@@ -93,8 +93,9 @@ impl State {
             }
         }
 
-        let displaced = LogTime::from_micros(status.displaced_us);
-        if displaced != LogTime::NEVER && now < displaced + limits::CLUSTER_SESSION_LIFETIME {
+        if let Some(displaced) = status.displaced()
+            && now < displaced + limits::CLUSTER_SESSION_LIFETIME
+        {
             gaps.push(Gap::of_directory(GapKind::AccountsDisplaced));
         }
         gaps
@@ -216,11 +217,10 @@ impl State {
     /// Runs for an account that a limit has deleted.
     pub(crate) fn note_displaced(&mut self, account: &Account) {
         let connector = AccountRef::of_row(account).connector;
-        let seen_us = current_address(account).map_or(0, |address| address.seen_us);
-        let last_login = LogTime::from_micros(seen_us.max(account.cluster_login_us));
+        let last_login = last_login(account).max(account.cluster_login().unwrap_or(LogTime::NEVER));
         let may_have_tokens = self.time < last_login + limits::CLUSTER_SESSION_LIFETIME;
         if may_have_tokens && !is_absent(account) && self.directory(connector).is_some() {
-            self.directory_mut(connector).status.displaced_us = self.time.as_micros();
+            self.identity.directories.of_mut(connector).status.set_displaced(self.time);
         }
     }
 }

@@ -51,7 +51,7 @@ impl State {
     fn decide_about(&mut self, user_id: &str, decision: &DecideRemovals) {
         let connector = decision.connector_id.as_str();
         let finding = self.pending_finding(AccountRef { connector, user_id });
-        let pending = &mut self.directory_mut(connector).pending;
+        let pending = &mut self.identity.directories.of_mut(connector).pending;
         let Some(removal) = pending.get_mut(user_id) else { return };
 
         match (&decision.reason, decision.approves) {
@@ -104,8 +104,8 @@ impl ReplicatedCommand for DecideRemovals {
         }
         if self.approves {
             let now = state.time;
-            let status = &mut state.directory_mut(&self.connector_id).status;
-            status.approved_us = now.as_micros();
+            let status = &mut state.identity.directories.of_mut(&self.connector_id).status;
+            status.set_approved(now);
             // The holds end now and not with the leader's next review. A leaver who arrived in between
             // would be held, and would keep the hold alive for all later ones.
             match &self.reason {
@@ -147,13 +147,15 @@ impl ReplicatedCommand for ReviewDirectory {
         }
 
         let now = state.time;
-        let status = &mut state.directory_mut(&self.connector_id).status;
+        let status = &mut state.identity.directories.of_mut(&self.connector_id).status;
         let has_stopped = status.is_followed && !self.is_followed;
         let earlier = std::mem::take(&mut status.holds);
         for reason in &self.held {
             let known = earlier.iter().find(|hold| hold.reason.as_ref() == Some(reason));
-            let since_us = known.map_or(now.as_micros(), |hold| hold.since_us);
-            status.holds.push(Hold { reason: Some(reason.clone()), since_us });
+            let since = known.map_or(now, Hold::since);
+            status
+                .holds
+                .push(Hold { reason: Some(reason.clone()), ..Hold::default() }.with_since(since));
         }
         status.is_followed = self.is_followed;
         status.reviewed_version = self.connector_version;

@@ -2,12 +2,12 @@
 
 use muster_log::{Account, EntryChange};
 
-use crate::State;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address};
 use crate::management::locks::check_user;
-use crate::{LogTime, limits};
+use crate::time::TICK;
+use crate::{LogTime, State, limits};
 
 impl State {
     pub(super) fn follow_entry(&mut self, connector: &str, change: &EntryChange) {
@@ -42,13 +42,13 @@ fn move_to(account: &mut Account, email: &str, now: LogTime) -> bool {
     }
 
     // The current address is the one that was seen last, and its time stands for the last login.
-    let last_login = LogTime::from_micros(current.seen_us.saturating_add(1));
+    let last_login = current.seen() + TICK;
     add_address(account, email, true, last_login);
     for address in &mut account.addresses {
-        if address.email == email && address.first_seen_us == 0 {
-            address.first_seen_us = now.as_micros();
+        if address.email == email && address.first_seen() == LogTime::NEVER {
+            address.set_first_seen(now);
         }
     }
-    account.gained_us = now.as_micros();
+    account.set_gained(now);
     true
 }

@@ -1,8 +1,8 @@
 //! Turns what a directory says about an account into a pending removal, or into the user's return.
 
 use muster_log::{
-    Absence, Account, AccountSample, DirectoryServer, DirectoryStatus, Finding, PendingRemoval,
-    RecordFindings, Rejection, RoundResult, reply,
+    Absence, Account, AccountSample, DirectoryServer, DirectoryStatus, Finding, PastRemoval,
+    PendingRemoval, RecordFindings, Rejection, RoundResult, reply,
 };
 
 use super::lag::note_server;
@@ -12,7 +12,7 @@ use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::current_address;
+use crate::identity::addresses::last_login;
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::{LogTime, State, limits, rejection};
@@ -25,6 +25,11 @@ pub fn absence_of(account: &Account) -> Absence {
 
 pub fn is_absent(account: &Account) -> bool {
     absence_of(account) != Absence::None
+}
+
+/// When the directory last took anything from the account.
+pub(super) fn last_removed(account: &Account) -> LogTime {
+    account.last_removal.as_ref().map_or(LogTime::NEVER, PastRemoval::removed)
 }
 
 pub fn ends_access(finding: &Finding) -> bool {
@@ -81,7 +86,7 @@ impl State {
 
         let mut finding = removal.finding.clone().unwrap_or(empty_finding);
         // The account has got newer groups since the finding.
-        if account.claimed_us > removal.found_us {
+        if account.claimed() > Some(removal.found()) {
             finding.lost_groups.clear();
         }
         finding
@@ -106,7 +111,7 @@ impl State {
             self.note_repair(connector);
         }
         if is_void {
-            self.directory_mut(connector).pending.remove(&user_id);
+            self.identity.directories.of_mut(connector).pending.remove(&user_id);
             return;
         }
         // A repeated finding keeps the approval and the log index of its removal.
@@ -114,26 +119,25 @@ impl State {
             return;
         }
 
+        let since = self.pending_removal(key).map_or(self.time, PendingRemoval::since);
         let mut removal = PendingRemoval {
             finding: Some(finding),
-            found_us: self.time.as_micros(),
-            since_us: self
-                .pending_removal(key)
-                .map_or(self.time.as_micros(), |earlier| earlier.since_us),
             index: self.index,
             ..PendingRemoval::default()
         };
+        removal.set_since(since);
+        removal.set_found(self.time);
         if let Source::Search { asked, connector_version } = source {
-            removal.found_us = asked.as_micros();
+            removal.set_found(asked);
             removal.connector_version = Some(connector_version);
         }
-        self.directory_mut(connector).pending.insert(user_id, removal);
+        self.identity.directories.of_mut(connector).pending.insert(user_id, removal);
     }
 
     /// Runs when the directory takes a removal back.
     pub(super) fn note_repair(&mut self, connector: &str) {
         if self.directory(connector).is_some_and(|directory| !directory.status.holds.is_empty()) {
-            self.directory_mut(connector).status.repaired_us = self.time.as_micros();
+            self.identity.directories.of_mut(connector).status.set_repaired(self.time);
         }
     }
 
@@ -144,9 +148,10 @@ impl State {
         let is_newer = self.pending_removal(key).is_some_and(|it| it.found() > requested);
         if is_newer
             && !self.pending_finding(key).lost_groups.is_empty()
-            && let Some(removal) = self.directory_mut(key.connector).pending.get_mut(key.user_id)
+            && let Some(removal) =
+                self.identity.directories.of_mut(key.connector).pending.get_mut(key.user_id)
         {
-            removal.found_us = now.as_micros();
+            removal.set_found(now);
         }
     }
 
@@ -218,7 +223,7 @@ impl ReplicatedCommand for RecordFindings {
         }
 
         let has_coverage = state.has(Feature::DirectoryCoverage);
-        let status = &mut state.directory_mut(connector).status;
+        let status = &mut state.identity.directories.of_mut(connector).status;
         status.expects_more = self.has_more;
         if let Some(result) = &self.result {
             finish_round(status, result);
@@ -235,9 +240,7 @@ impl State {
     /// answer may be outdated. Such a removal can come from the round of another leader.
     fn account_unchanged_since(&self, key: AccountRef<'_>, asked: LogTime) -> Option<&Account> {
         let account = self.stored_account(key)?;
-        let login_us = current_address(account).map_or(0, |address| address.seen_us);
-        let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
-        if login_us.max(removed_us) > asked.as_micros() { None } else { Some(account) }
+        if last_login(account).max(last_removed(account)) > asked { None } else { Some(account) }
     }
 }
 
@@ -254,8 +257,8 @@ fn note_coverage(status: &mut DirectoryStatus, result: &RoundResult, asked: LogT
 }
 
 fn finish_round(status: &mut DirectoryStatus, result: &RoundResult) {
-    status.users_checked_us = status.users_checked_us.max(result.users_checked_us);
-    status.groups_checked_us = status.groups_checked_us.max(result.groups_checked_us);
+    status.set_users_checked(status.users_checked().max(result.users_checked()));
+    status.set_groups_checked(status.groups_checked().max(result.groups_checked()));
     status.error = sanitized(&result.error, limits::NOTE_BYTES_MAX);
     if result.error.is_empty() {
         status.failed_rounds = 0;

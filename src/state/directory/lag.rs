@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use muster_log::{Absence, Account, DirectoryServer, DirectoryStatus, Finding};
 
-use super::findings::{ends_access, is_absent, is_certain};
+use super::findings::{ends_access, is_absent, is_certain, last_removed};
 use crate::LogTime;
 
 /// Twice the time after which Active Directory replicates between sites by default.
@@ -29,9 +29,9 @@ pub(super) fn note_server(status: &mut DirectoryStatus, server: &DirectoryServer
     let previous = status.server.replace(server.clone());
     let Some(previous) = previous.filter(|previous| previous.name != server.name) else { return };
 
-    status.switched_us = now.as_micros();
+    status.set_switched(now);
     if previous.is_first {
-        status.left_first_us = if server.is_first { 0 } else { now.as_micros() };
+        status.set_left_first(if server.is_first { None } else { Some(now) });
     }
 }
 
@@ -71,9 +71,7 @@ impl LagGuard {
         entry_changed: Option<LogTime>,
     ) -> bool {
         if is_absent(account) {
-            let removed =
-                LogTime::from_micros(account.last_removal.as_ref().map_or(0, |it| it.removed_us));
-            return finding.absence() == Absence::None && self.may_lack(removed);
+            return finding.absence() == Absence::None && self.may_lack(last_removed(account));
         }
 
         may_predate_gain(account, finding, entry_changed) && self.may_lack(account.gained())
@@ -97,8 +95,7 @@ impl LagGuard {
             return true;
         }
 
-        let left_first = self.status.left_first();
-        let was_away = left_first != LogTime::NEVER && fact > left_first;
+        let was_away = self.status.left_first().is_some_and(|left| fact > left);
         was_away && self.now < switched + CATCH_UP_TIME
     }
 }

@@ -58,6 +58,11 @@ impl Directories {
                 .insert(id, Directory { scim: directory.scim, ..Directory::default() });
         }
     }
+
+    /// The directory of a connector, which is created if necessary.
+    fn of_mut(&mut self, connector: &str) -> &mut Directory {
+        self.by_connector.entry(connector.to_owned()).or_default()
+    }
 }
 
 impl State {
@@ -68,10 +73,6 @@ impl State {
     /// The default if the connector's directory has never been followed.
     pub fn directory_status(&self, connector: &str) -> DirectoryStatus {
         self.directory(connector).map(|directory| directory.status.clone()).unwrap_or_default()
-    }
-
-    fn directory_mut(&mut self, connector: &str) -> &mut Directory {
-        self.identity.directories.by_connector.entry(connector.to_owned()).or_default()
     }
 
     /// The accounts of a connector, ordered by their user IDs.

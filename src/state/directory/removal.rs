@@ -52,10 +52,11 @@ impl ReplicatedCommand for RemoveAccess {
             let past_removal = PastRemoval {
                 counts_for_brake: !waiting_reasons(removal, &due).is_empty(),
                 finding: Some(due.clone()),
-                removed_us: state.time.as_micros(),
-            };
+                ..PastRemoval::default()
+            }
+            .with_removed(state.time);
 
-            let pending = &mut state.directory_mut(key.connector).pending;
+            let pending = &mut state.identity.directories.of_mut(key.connector).pending;
             if kept.is_empty() {
                 pending.remove(user_id);
             } else if let Some(removal) = pending.get_mut(user_id) {
@@ -117,10 +118,10 @@ impl State {
             self.keep_lost_groups(key, LogTime::NEVER);
             // If the group returns, the next login must ask the identity provider for it.
             self.expire_sessions_of(&account);
-            account.groups_removed_us = self.time.as_micros();
+            account.set_groups_removed(self.time);
         }
         // Sessions and refresh tokens with older claims then take the groups of the account.
-        account.claimed_us = self.time.as_micros();
+        account.set_claimed(self.time);
         self.identity.sign_ins.accounts.set(account);
         let revision = self.management.revision();
         self.derive_groups(key, &groups.iter().cloned().collect());
@@ -136,7 +137,7 @@ impl State {
             let mut account = account.clone();
             account.last_removal = None;
             if self.has(Feature::DirectoryCoverage) {
-                account.gained_us = self.time.as_micros();
+                account.set_gained(self.time);
                 account.gained_at_server.clear();
             }
             self.note_repair(key.connector);

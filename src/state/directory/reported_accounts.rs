@@ -6,11 +6,11 @@
 use muster_log::Account;
 
 use super::findings::is_absent;
-use crate::State;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
+use crate::{LogTime, State};
 
 /// The user ID of a reported account. A directory finds no entry with it, and so searches by the address.
 pub fn reported_id(address: &str) -> String {
@@ -55,7 +55,7 @@ impl State {
         for address in held_addresses(account) {
             let user = UserName::of_address(&address.email);
             let records = self.management.users().spellings(user.principal());
-            if records.iter().all(|it| it.seen_us == 0)
+            if records.iter().all(|it| it.seen() == LogTime::NEVER)
                 && records.iter().any(|it| !it.groups.is_empty())
             {
                 self.publish_cluster_groups(user.principal(), &[]);
@@ -79,6 +79,6 @@ impl State {
             self.withdraw_reported_groups(&account);
         }
         self.delete_account(key);
-        self.directory_mut(key.connector).pending.remove(key.user_id);
+        self.identity.directories.of_mut(key.connector).pending.remove(key.user_id);
     }
 }

@@ -1,12 +1,10 @@
 //! The steps that run when the feature level rises.
 
-use muster_log::Protection;
-
 use crate::identity::IdentityState;
 use crate::identity::keys::SigningKeys;
 use crate::level::Feature;
 use crate::monitoring::evidence::absence::GRACE_DEFAULT;
-use crate::time::{DurationExt as _, LogTime};
+use crate::time::LogTime;
 use crate::{State, limits};
 
 impl State {
@@ -53,11 +51,10 @@ impl State {
     /// grace.
     pub(crate) fn expect_reports(&mut self) {
         for row in self.management.clusters.clone().iter() {
-            let now_us = self.time.as_micros();
-            self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = now_us);
+            self.management.clusters.modify(&row.id, |row| row.set_pachd_seen(self.time));
             if row.report.is_some() {
-                let period_us = self.report_period().max(GRACE_DEFAULT).to_micros();
-                let protection = Protection { period_us, ..self.fresh_protection() };
+                let period = self.report_period().max(GRACE_DEFAULT);
+                let protection = self.fresh_protection().with_period(period);
                 self.fleet.set_protection(&row.id, protection);
             }
         }

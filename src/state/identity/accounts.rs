@@ -6,7 +6,7 @@
 //! group from which the user was removed.
 //!
 //! In this file, the *provider* is that upstream identity provider. A `Person` is one copy of the
-//! claims, and `claimed_us` is when the provider gave them, or 0 if that is unknown.
+//! claims, and `claimed` is when the provider gave them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -129,8 +129,9 @@ impl State {
     pub(crate) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
         let id = key.text();
         let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
-        let ends_us = (self.time + limits::ACCOUNT_RETENTION).as_micros();
-        Account { id, key: Some(key.to_id()), ends_us, ..known.unwrap_or_default() }
+        let ends = self.time + limits::ACCOUNT_RETENTION;
+        let account = Account { id, key: Some(key.to_id()), ..known.unwrap_or_default() };
+        account.with_ends(ends)
     }
 
     fn is_saml(&self, grant: &Grant) -> bool {
@@ -160,7 +161,7 @@ impl State {
     /// The groups that the identity provider last gave an account, if that is known.
     pub fn newest_groups(&self, account: AccountRef<'_>) -> Option<&[String]> {
         let account = self.stored_account(account)?;
-        (account.claimed_us > 0).then_some(&account.groups)
+        (account.claimed().is_some()).then_some(&account.groups)
     }
 
     /// Rejects the stored claims of a grant if the account has been refused since, or if its
@@ -191,15 +192,15 @@ impl State {
         let connector = self.identity.connectors.get(&grant.connector_id);
         let version = connector.map_or(0, |connector| connector.version);
         let Some(person) = &mut grant.person else { return };
-        let requested = person.claimed();
+        let requested = person.claimed().unwrap_or(LogTime::NEVER);
 
-        if has_groups && account.claimed_us > person.claimed_us {
+        if has_groups && account.claimed() > person.claimed() {
             source = reconcile_groups(person, source, &account, version);
         }
 
         let is_from_provider = source == ClaimsSource::Provider;
         if is_from_provider {
-            person.claimed_us = self.time.as_micros();
+            person.set_claimed(self.time);
             account.is_refused = false;
             account.refusal_reason.clear();
         }
@@ -208,8 +209,8 @@ impl State {
                 self.keep_lost_groups(AccountRef::of_row(&account), requested);
             }
             account.groups.clone_from(&person.groups);
-            account.asserted_us = person.asserted_us;
-            account.claimed_us = self.time.as_micros();
+            account.set_asserted(person.asserted());
+            account.set_claimed(self.time);
             account.connector_version = version;
         }
         if is_from_provider || account.addresses.is_empty() {
@@ -232,7 +233,7 @@ impl State {
             account.last_removal = None;
         }
         if is_for_cluster && has_groups {
-            account.cluster_login_us = self.time.as_micros();
+            account.set_cluster_login(self.time);
         }
         self.store_account(account, &person.directory_server);
     }
@@ -249,7 +250,7 @@ impl State {
         let mut displaced = Vec::new();
         if self.has(Feature::DirectoryCoverage) {
             if before.is_none_or(|before| has_gained(before, &account)) {
-                account.gained_us = self.time.as_micros();
+                account.set_gained(self.time);
                 if self.has(Feature::ExactIdentities) {
                     account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
                 }
@@ -312,10 +313,10 @@ fn reconcile_groups(
     account: &Account,
     connector_version: i64,
 ) -> ClaimsSource {
-    let are_both_assertions = person.asserted_us > 0 && account.asserted_us > 0;
+    let are_both_assertions = person.asserted().is_some() && account.asserted().is_some();
     if source == ClaimsSource::Provider && are_both_assertions {
-        let began_after_removal = person.claimed_us >= account.groups_removed_us;
-        match person.asserted_us.cmp(&account.asserted_us) {
+        let began_after_removal = person.claimed() >= account.groups_removed();
+        match person.asserted().cmp(&account.asserted()) {
             Ordering::Greater if began_after_removal => return ClaimsSource::Provider,
             Ordering::Less => source = ClaimsSource::Stored,
             Ordering::Greater | Ordering::Equal => {}
@@ -327,7 +328,7 @@ fn reconcile_groups(
     } else {
         person.groups.clone_from(&account.groups);
     }
-    person.claimed_us = account.claimed_us;
+    person.set_claimed(account.claimed());
     source
 }
 
@@ -411,9 +412,9 @@ fn expire_sessions<'a>(
         let user = UserName::of_address(email).into_principal();
         let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
         for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
-            // A session is still valid at `ends_us`, so that time must be before now.
-            let ends_us = session.ends().min(now - TICK).as_micros();
-            state.identity.sign_ins.sessions.set(BrowserSession { ends_us, ..session.clone() });
+            // A session is still valid at `ends`, so that time must be before now.
+            let ends = session.ends().min(now - TICK);
+            state.identity.sign_ins.sessions.set(session.clone().with_ends(ends));
         }
     }
 }

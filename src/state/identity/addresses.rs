@@ -16,7 +16,11 @@ use crate::{LogTime, State, limits};
 
 /// The address of the last login, or the one that the directory has given the user since.
 pub fn current_address(account: &Account) -> Option<&AccountAddress> {
-    account.addresses.iter().max_by_key(|address| address.seen_us)
+    account.addresses.iter().max_by_key(|address| address.seen())
+}
+
+pub(crate) fn last_login(account: &Account) -> LogTime {
+    current_address(account).map_or(LogTime::NEVER, AccountAddress::seen)
 }
 
 pub(crate) fn held_addresses(account: &Account) -> impl Iterator<Item = &AccountAddress> {
@@ -26,16 +30,13 @@ pub(crate) fn held_addresses(account: &Account) -> impl Iterator<Item = &Account
 
 /// Records a login of the account with this spelling of an address.
 pub(crate) fn add_address(account: &mut Account, email: &str, is_verified: bool, now: LogTime) {
-    let mut address = AccountAddress {
-        email: email.to_owned(),
-        is_verified,
-        seen_us: now.as_micros(),
-        ..AccountAddress::default()
-    };
+    let mut address =
+        AccountAddress { email: email.to_owned(), is_verified, ..AccountAddress::default() }
+            .with_seen(now);
     if let Some(known) = account.addresses.iter_mut().find(|known| known.email == email) {
         // An address that returns after it was passed on counts as new.
         if !known.is_passed_on {
-            address.first_seen_us = known.first_seen_us;
+            address.set_first_seen(known.first_seen());
         }
         *known = address;
         return;
@@ -51,8 +52,10 @@ pub(crate) fn add_address(account: &mut Account, email: &str, is_verified: bool,
 /// Sets the time of the first use where an address has none yet. This is not part of
 /// [`add_address`], because the field must stay empty below `Feature::People`.
 pub(crate) fn note_first_uses(account: &mut Account) {
-    for address in account.addresses.iter_mut().filter(|address| address.first_seen_us == 0) {
-        address.first_seen_us = address.seen_us;
+    for address in
+        account.addresses.iter_mut().filter(|address| address.first_seen() == LogTime::NEVER)
+    {
+        address.set_first_seen(address.seen());
     }
 }
 
@@ -77,14 +80,14 @@ impl Holder<'_> {
         let is_same_connector = AccountRef::of_row(self.account).connector
             == AccountRef::of_row(other.account).connector;
         if is_same_connector {
-            return other.address.first_seen_us > self.address.seen_us;
+            return other.address.first_seen() > self.address.seen();
         }
 
         // At another connector, an account that had the address before the move belongs to the same
         // person. The time of the move is the first use of the next address.
-        let first_uses = self.account.addresses.iter().map(|address| address.first_seen_us);
-        let moved_us = first_uses.filter(|first| *first > self.address.seen_us).min();
-        other.address.first_seen_us > moved_us.unwrap_or(current.seen_us)
+        let first_uses = self.account.addresses.iter().map(|address| address.first_seen());
+        let moved = first_uses.filter(|first| *first > self.address.seen()).min();
+        other.address.first_seen() > moved.unwrap_or(current.seen())
     }
 }
 
@@ -113,15 +116,15 @@ impl State {
             |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
         let earlier: Vec<Holder<'_>> = holders.iter().filter(has_passed_on).copied().collect();
         let last_use =
-            earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen_us)?.clone();
+            earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen())?.clone();
 
         // The earlier owner may have further accounts, which have not logged in since the move. So
         // the address is taken from every account that last used it before the new owner came.
         let is_new_owner =
             |other: &&Holder<'_>| earlier.iter().all(|holder| holder.has_passed_to(**other));
-        let handover_us =
-            holders.iter().filter(is_new_owner).map(|it| it.address.first_seen_us).min()?;
-        let outdated = holders.iter().filter(|holder| holder.address.seen_us < handover_us);
+        let handover =
+            holders.iter().filter(is_new_owner).map(|it| it.address.first_seen()).min()?;
+        let outdated = holders.iter().filter(|holder| holder.address.seen() < handover);
         let accounts: Vec<_> =
             outdated.map(|holder| AccountRef::of_row(holder.account).to_id()).collect();
         self.take_address(&accounts, email);

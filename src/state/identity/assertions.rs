@@ -49,8 +49,8 @@ impl ReplicatedCommand for AcceptAssertion {
         state.require(Feature::SignInRecords)?;
         // The SAML connector accepts an assertion for less than this time, so an assertion cannot
         // be replayed after its record has expired.
-        let ends_us = (state.time + limits::CODE_RETENTION).as_micros();
-        let assertion = AssertionRecord { ends_us, ..self.assertion.clone().unwrap_or_default() };
+        let ends = state.time + limits::CODE_RETENTION;
+        let assertion = self.assertion.clone().unwrap_or_default().with_ends(ends);
         // The user becomes part of a grant later, so the limits of a grant apply.
         codes::check(&Grant { person: assertion.person.clone(), ..Grant::default() })?;
 

@@ -7,7 +7,7 @@
 //!
 //! The *owner* of a client records who uses its secret: the deployment (an installation of
 //! Pachyderm) that requested the client, and the last cluster whose heartbeat named the client.
-//! `unused_until_us` is the deadline for repeating the creation, and the first use sets it to 0.
+//! `unused_until` is the deadline for repeating the creation, and the first use removes it.
 
 use std::time::Duration;
 
@@ -22,22 +22,21 @@ const DEFAULT_ID: &str = "pachd";
 
 /// How long the creation of an unused client with a chosen ID can be repeated: enough to correct
 /// what interrupted the activation, such as the route from the cluster to the issuer.
-const CHOSEN_ID_RETRY_SECONDS: u64 = 24 * 60 * 60;
+const CHOSEN_ID_RETRY_TIME: Duration = Duration::from_hours(24);
 
 /// The owner to record when the sender of the request gets the secret of the client.
 pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
     // Any other cluster may ask for the default ID too, so its time is short.
-    let seconds = if requested.id == DEFAULT_ID {
-        limits::ACTIVATION_RETRY_TIME.as_secs()
+    let retry_time = if requested.id == DEFAULT_ID {
+        limits::ACTIVATION_RETRY_TIME
     } else {
-        CHOSEN_ID_RETRY_SECONDS
+        CHOSEN_ID_RETRY_TIME
     };
-    ClientOwner {
+    let owner = ClientOwner {
         deployment_id: deployment_id(requested).to_owned(),
-        cluster_id: String::new(),
-        named_us: 0,
-        unused_until_us: (now + Duration::from_secs(seconds)).as_micros(),
-    }
+        ..ClientOwner::default()
+    };
+    owner.with_unused_until(now + retry_time)
 }
 
 /// The deployment for which the client was requested; empty if that is unknown.
@@ -78,7 +77,8 @@ impl State {
             && known.settings == requested.settings
             && known.redirect_uris == requested.redirect_uris
             && known.trusted_peers.starts_with(&requested.trusted_peers);
-        let is_unused = owner.deployment_id.is_empty() && self.time < owner.unused_until();
+        let is_unused = owner.deployment_id.is_empty()
+            && owner.unused_until().is_some_and(|end| self.time < end);
         let is_released = cluster.is_some_and(|cluster| {
             // A new registration has named no client yet, but may still use the stored client.
             let was_registered_again = cluster.created_at > owner.named();
@@ -91,7 +91,7 @@ impl State {
         }
         if is_same_request && is_unused {
             // A repetition does not extend the time limit.
-            return Some(ClientOwner { unused_until_us: owner.unused_until_us, ..next_owner });
+            return Some(next_owner.with_unused_until(owner.unused_until()));
         }
         None
     }
@@ -100,9 +100,9 @@ impl State {
 impl OidcClients {
     /// Records that a user logs in with the client, which then no longer counts as unused.
     pub(super) fn record_login(&mut self, id: &str) {
-        let is_unused = |owner: &ClientOwner| owner.unused_until_us != 0;
+        let is_unused = |owner: &ClientOwner| owner.unused_until().is_some();
         if self.get(id).and_then(|it| it.owner.as_ref()).is_some_and(is_unused) {
-            self.change_owner(id, |owner| owner.unused_until_us = 0);
+            self.change_owner(id, |owner| owner.set_unused_until(None));
         }
     }
 
@@ -114,8 +114,8 @@ impl OidcClients {
         if self.get(id).is_some_and(changes_cluster) {
             self.change_owner(id, |owner| {
                 cluster_id.clone_into(&mut owner.cluster_id);
-                owner.named_us = now.as_micros();
-                owner.unused_until_us = 0;
+                owner.set_named(now);
+                owner.set_unused_until(None);
             });
         }
     }

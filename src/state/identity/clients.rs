@@ -71,7 +71,7 @@ impl OidcClients {
                 && known.secret_sealed == client.secret_sealed
             {
                 client.previous_secret_sealed.clone_from(&known.previous_secret_sealed);
-                client.previous_secret_until_us = known.previous_secret_until_us;
+                client.set_previous_secret_until(known.previous_secret_until());
             }
             next.set(client);
         }
@@ -272,9 +272,9 @@ fn update_secrets(command: &UpdateClient, client: &mut OidcClient, now: LogTime)
 
     if overlap_seconds == 0 {
         client.previous_secret_sealed.clear();
-        client.previous_secret_until_us = 0;
+        client.set_previous_secret_until(LogTime::NEVER);
     } else {
-        client.previous_secret_until_us = (now + Duration::from_secs(overlap_seconds)).as_micros();
+        client.set_previous_secret_until(now + Duration::from_secs(overlap_seconds));
     }
 }
 

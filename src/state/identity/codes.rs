@@ -204,9 +204,9 @@ impl ReplicatedCommand for IssueCode {
             grant: Some(grant.clone()),
             redirect_uri: self.redirect_uri.clone(),
             challenge: self.challenge.clone(),
-            issued_us: now.as_micros(),
             ..CodeRecord::default()
-        };
+        }
+        .with_issued(now);
         state.identity.codes.set(digest, code);
 
         if let Some(session) = session {

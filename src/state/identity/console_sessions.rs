@@ -69,13 +69,9 @@ impl ReplicatedCommand for StartConsoleSession {
         }
 
         sessions.remove(&self.link_id);
-        sessions.set(ConsoleSession {
-            principal: caller.name().to_owned(),
-            ends_us: (state.time
-                + Duration::from_secs(self.seconds.min(limits::CONSOLE_SESSION_SECONDS)))
-            .as_micros(),
-            ..session
-        });
+        let lifetime = Duration::from_secs(self.seconds.min(limits::CONSOLE_SESSION_SECONDS));
+        let session = ConsoleSession { principal: caller.name().to_owned(), ..session };
+        sessions.set(session.with_ends(state.time + lifetime));
         Ok(DONE)
     }
 }

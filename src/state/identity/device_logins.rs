@@ -46,8 +46,8 @@ impl ReplicatedCommand for StartDeviceLogin {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::SignInRecords)?;
-        let ends_us = (state.time + limits::DEVICE_LOGIN_LIFETIME).as_micros();
-        let login = DeviceLogin { ends_us, ..self.login.clone().unwrap_or_default() };
+        let ends = state.time + limits::DEVICE_LOGIN_LIFETIME;
+        let login = self.login.clone().unwrap_or_default().with_ends(ends);
         limits::check_size("request", login.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
         let logins = &mut state.identity.sign_ins.device_logins;

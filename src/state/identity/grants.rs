@@ -94,12 +94,8 @@ impl ReplicatedCommand for RedeemCode {
             state.reconcile_claims(grant, ClaimsSource::Stored);
         }
         let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
-        let code = CodeRecord {
-            attempt: self.attempt.clone(),
-            redeemed_us: now.as_micros(),
-            has_refresh,
-            ..code
-        };
+        let code =
+            CodeRecord { attempt: self.attempt.clone(), has_refresh, ..code }.with_redeemed(now);
         let reply = record_token_and_reply(state, &code, id);
         state.identity.codes.set(digest, code);
         Ok(reply)
@@ -163,15 +159,18 @@ fn issue_refresh_token(state: &mut State, code: &CodeRecord, grant_id: &str, sec
     let has_refresh = seconds > 0 && identity.refresh_tokens.len() < limits::REFRESH_TOKENS_MAX;
     if has_refresh && let Some(grant) = &code.grant {
         identity.refresh_tokens.evict_oldest(grant);
-        identity.refresh_tokens.set(RefreshRecord {
+        let family = RefreshRecord {
             grant_id: grant_id.to_owned(),
             grant: code.grant.clone(),
             generation: 1,
-            rotated_us: now.as_micros(),
-            created_us: now.as_micros(),
-            ends_us: (now + Duration::from_secs(seconds)).as_micros(),
             ..RefreshRecord::default()
-        });
+        };
+        identity.refresh_tokens.set(
+            family
+                .with_rotated(now)
+                .with_created(now)
+                .with_ends(now + Duration::from_secs(seconds)),
+        );
     }
     has_refresh
 }
@@ -254,10 +253,10 @@ impl ReplicatedCommand for RefreshGrant {
         state.record_id_token(&grant);
         if !is_retry {
             family.lease = Bytes::new();
-            family.lease_ends_us = 0;
+            family.set_lease_ends(None);
             // The count continues from the token, which can be ahead of the state after a restore.
             family.generation = self.generation.saturating_add(1);
-            family.rotated_us = now.as_micros();
+            family.set_rotated(now);
         }
         family.grant = Some(grant.clone());
         let generation = family.generation;
@@ -291,7 +290,8 @@ impl ReplicatedCommand for LeaseRefresh {
         let family =
             families.get(&self.grant_id, now).ok_or_else(|| grant_invalid("refresh_token"))?;
         let is_token_used = self.generation < family.generation;
-        let is_leased_to_other = family.lease != self.attempt && now < family.lease_ends();
+        let is_leased_to_other =
+            family.lease != self.attempt && family.lease_ends().is_some_and(|end| now < end);
         if is_token_used || is_leased_to_other {
             return Err(grant_invalid("refresh_token"));
         }
@@ -299,10 +299,10 @@ impl ReplicatedCommand for LeaseRefresh {
         let mut family = family.clone();
         if self.release {
             family.lease = Bytes::new();
-            family.lease_ends_us = 0;
+            family.set_lease_ends(None);
         } else {
             family.lease.clone_from(&self.attempt);
-            family.lease_ends_us = (now + limits::REFRESH_LEASE).as_micros();
+            family.set_lease_ends(now + limits::REFRESH_LEASE);
         }
         families.set(family);
         Ok(DONE)

@@ -4,11 +4,13 @@
 //! withdraw that key, which also ends the ID tokens of other users. To do so only when needed, each
 //! account records when it last got an ID token:
 //!
-//! - `cluster_key_token_us`: for a cluster, signed with the clusters' key.
-//! - `cluster_token_us`: for a cluster, signed with the applications' key. This happens only below
+//! - `cluster_key_token`: for a cluster, signed with the clusters' key.
+//! - `cluster_token`: for a cluster, signed with the applications' key. This happens only below
 //!   `Feature::ClusterKeys`.
-//! - `other_tokens_us`: for each other client, because a cluster may *adopt* that client later,
+//! - `other_tokens`: for each other client, because a cluster may *adopt* that client later,
 //!   that is, begin to use it. The cluster then accepts the earlier tokens too.
+
+use std::collections::BTreeMap;
 
 use muster_log::{Account, CodeRecord, Grant};
 
@@ -48,7 +50,7 @@ impl State {
         }
         let mut account = self.account_or_new(AccountRef::of_grant(grant));
         match self.key_use(grant) {
-            KeyUse::Clusters => account.cluster_key_token_us = self.time.as_micros(),
+            KeyUse::Clusters => account.set_cluster_key_token(self.time),
             KeyUse::Applications => self.record_application_token(&mut account, grant),
         }
         self.identity.sign_ins.accounts.set(account);
@@ -56,25 +58,25 @@ impl State {
 
     /// Records an ID token that the applications' key signs, for each client in its audience.
     fn record_application_token(&self, account: &mut Account, grant: &Grant) {
-        let tokens = &mut account.other_tokens_us;
-        tokens.retain(|_, issued| self.may_cluster_accept(LogTime::from_micros(*issued)));
-        let clients = audience(&grant.client_id, &grant.scopes);
-        tokens.extend(clients.map(|client| (client.to_owned(), self.time.as_micros())));
-
-        if self.has(Feature::ClusterKeys) {
-            // Beyond the limit, only the clients with the newest tokens are kept.
-            let mut by_age: Vec<(String, u64)> = std::mem::take(tokens).into_iter().collect();
-            by_age.sort_by_key(|(_, issued)| *issued);
-            tokens.extend(by_age.into_iter().rev().take(limits::ACCOUNT_CLIENTS_MAX));
-        } else if tokens.len() > limits::ACCOUNT_CLIENTS_MAX
-            || self.is_for_cluster(&grant.client_id, &grant.scopes)
-        {
-            // At level 4, the applications' key also signs for clusters. If there are too many
-            // clients to list, the token is recorded as if it were for a cluster. A lock then
-            // withdraws the key anyway, so the times of earlier tokens are not needed.
-            tokens.clear();
-            account.cluster_token_us = self.time.as_micros();
+        if !self.has(Feature::ClusterKeys) {
+            return self.record_token_at_level_4(account, grant);
         }
+
+        // Beyond the limit, only the clients with the newest tokens are kept.
+        let mut by_age = Vec::from_iter(self.application_tokens(account, grant));
+        by_age.sort_by_key(|(_, issued)| *issued);
+        account.set_other_tokens(by_age.into_iter().rev().take(limits::ACCOUNT_CLIENTS_MAX));
+    }
+
+    /// For each client, when the account got its last unexpired ID token, including that of `grant`.
+    pub(crate) fn application_tokens(
+        &self,
+        account: &Account,
+        grant: &Grant,
+    ) -> BTreeMap<String, LogTime> {
+        let earlier = account.other_tokens().filter(|(_, issued)| self.may_cluster_accept(*issued));
+        let clients = audience(&grant.client_id, &grant.scopes);
+        earlier.chain(clients.map(|client| (client.to_owned(), self.time))).collect()
     }
 
     /// Withdraws each key that may have signed an unexpired ID token of the user for a cluster, and
@@ -114,10 +116,8 @@ impl State {
         if key_use == KeyUse::Clusters {
             return account.cluster_key_token();
         }
-        let adopted =
-            account.other_tokens_us.iter().filter(|(client, _)| self.is_for_cluster(client, &[]));
-        let last_adopted_us = adopted.map(|(_, issued)| *issued).max().unwrap_or(0);
-        LogTime::from_micros(last_adopted_us.max(account.cluster_token_us))
+        let adopted = account.other_tokens().filter(|(client, _)| self.is_for_cluster(client, &[]));
+        adopted.map(|(_, issued)| issued).fold(account.cluster_token(), LogTime::max)
     }
 
     /// Whether an ID token issued at this time may still be valid at a cluster whose clock is

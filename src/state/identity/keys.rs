@@ -11,7 +11,6 @@
 //! A `kid` is the ID of a key, as in the header of a JSON Web Token.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use muster_log::{
     PublishSigningKey, Rejection, RejectionKind, RetiredKey, SigningKey, SigningKeysRecord,
@@ -118,10 +117,9 @@ impl SigningKeys {
         }
 
         // A lock can withdraw the clusters' key at any time, so its successor is always published.
-        let publish_after =
-            limits::KEY_ROTATION_INTERVAL.as_secs() - limits::KEY_PREPUBLISH_TIME.as_secs();
-        let needs_successor = key_use == KeyUse::Clusters
-            || now >= current.since + Duration::from_secs(publish_after);
+        let publish_time =
+            current.since + limits::KEY_ROTATION_INTERVAL - limits::KEY_PREPUBLISH_TIME;
+        let needs_successor = key_use == KeyUse::Clusters || now >= publish_time;
         needs_successor.then_some(KeyRotationStep::Publish)
     }
 

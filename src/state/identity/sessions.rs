@@ -1,6 +1,6 @@
 //! Browser sessions, and the logout notices that follow from their end.
 //!
-//! A session serves further logins until `ends_us`. It stays in the table until `kept_us`, so that
+//! A session serves further logins until `ends`. It stays in the table until `kept`, so that
 //! a logout can still revoke the tokens of its logins. When a browser gets a new session, that
 //! session lists the previous ones in `earlier_ids`, and a logout ends them all.
 //!
@@ -33,7 +33,7 @@ impl Row for BrowserSession {
     }
 
     fn kept_until(&self) -> LogTime {
-        LogTime::from_micros(self.ends_us.max(self.kept_us))
+        self.ends().max(self.kept())
     }
 
     fn owner(&self) -> Option<String> {
@@ -94,13 +94,13 @@ impl IdentityState {
             }
             Some(renewed) => BrowserSession {
                 id: grant.session_id.clone(),
-                confirmed_us: now.as_micros(),
-                created_us: known.map_or(now.as_micros(), |it| it.created_us),
                 client_ids: known.map(|it| it.client_ids.clone()).unwrap_or_default(),
                 grant_ids: known.map(|it| it.grant_ids.clone()).unwrap_or_default(),
                 earlier_ids: known.unwrap_or(renewed).earlier_ids.clone(),
                 ..renewed.clone()
-            },
+            }
+            .with_confirmed(now)
+            .with_created(known.map_or(now, BrowserSession::created)),
         };
         self.add_login(&mut session, grant, grant_id, now);
         Ok(Some(session))
@@ -136,14 +136,17 @@ impl IdentityState {
         for client_id in &session.client_ids {
             let settings = self.clients.get(client_id).and_then(|it| it.settings.as_ref());
             if settings.is_some_and(|it| !it.backchannel_logout_uri.is_empty()) {
-                self.sign_ins.logout_notices.set(LogoutNotice {
+                let notice = LogoutNotice {
                     id: format!("{id}.{client_id}"),
                     session_id: id.to_owned(),
                     client_id: client_id.clone(),
                     connector_id: session.connector_id.clone(),
                     user_id: session.person.clone().unwrap_or_default().user_id,
-                    ends_us: (now + limits::LOGOUT_NOTICE_LIFETIME).as_micros(),
-                });
+                    ..LogoutNotice::default()
+                };
+                self.sign_ins
+                    .logout_notices
+                    .set(notice.with_ends(now + limits::LOGOUT_NOTICE_LIFETIME));
             }
         }
     }
@@ -191,7 +194,7 @@ impl State {
         let owner = table.get(id, self.time).and_then(Row::owner).unwrap_or_default();
         let sessions = table.of_owner(&owner).filter_map(|other| table.get(other, self.time));
         let later = sessions.filter(|other| other.earlier_ids.iter().any(|earlier| earlier == id));
-        later.max_by_key(|other| other.created_us).map_or(id, |last| &last.id)
+        later.max_by_key(|other| other.created()).map_or(id, |last| &last.id)
     }
 }
 

@@ -75,7 +75,8 @@ impl Table<TotpEnrollment> {
     pub(super) fn without_times(&self) -> Table<TotpEnrollment> {
         let mut table = Table::default();
         for row in self.iter() {
-            table.set(TotpEnrollment { used_step: 0, blocked_until_us: 0, ..row.clone() });
+            let enrollment = TotpEnrollment { used_step: 0, ..row.clone() };
+            table.set(enrollment.with_blocked_until(LogTime::NEVER));
         }
         table
     }
@@ -133,7 +134,7 @@ fn count_wrong_code(enrollment: &mut TotpEnrollment, now: LogTime) {
     enrollment.wrong_codes = enrollment.wrong_codes.saturating_add(1);
     if let Some(doublings) = enrollment.wrong_codes.checked_sub(WRONG_CODES_MAX) {
         let block = BLOCK_MIN.saturating_mul(2_u32.saturating_pow(doublings)).min(BLOCK_MAX);
-        enrollment.blocked_until_us = (now + block).as_micros();
+        enrollment.set_blocked_until(now + block);
     }
 }
 
@@ -182,9 +183,9 @@ impl ReplicatedCommand for EnrollTotp {
         let mut enrollment = TotpEnrollment {
             id: attempt.login_id.to_owned(),
             secret_sealed: self.secret_sealed.clone(),
-            enrolled_us: state.time.as_micros(),
             ..TotpEnrollment::default()
-        };
+        }
+        .with_enrolled(state.time);
         attempt.use_code(&mut enrollment, attempt.step.ok_or_else(|| grant_invalid("code"))?)?;
 
         table.set(enrollment);

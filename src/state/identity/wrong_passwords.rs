@@ -3,10 +3,10 @@
 //!
 //! A row stores times instead of a number, as a token bucket does:
 //!
-//! - `forgotten_us` is when the count is back at zero. Each wrong password moves this time one
+//! - `forgotten` is when the count is back at zero. Each wrong password moves this time one
 //!   interval further, and a replica locks the name out while the time is too far ahead.
-//! - `unlocked_us` is when an administrator last ended the lockout.
-//! - `ends_us` is when the row expires. After an unlock, this can be later than `forgotten_us`.
+//! - `unlocked` is when an administrator last ended the lockout.
+//! - `ends` is when the row expires. After an unlock, this can be later than `forgotten`.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
-/// Seconds for which the record of an unlock is kept. Each replica also counts attempts in memory,
-/// and resets that count when it sees a new `unlocked_us`.
+/// How long the record of an unlock is kept. Each replica also counts attempts in memory,
+/// and resets that count when it sees a new `unlocked`.
 const UNLOCK_RETENTION: Duration = Duration::from_hours(24);
 
 impl Row for WrongPasswords {
@@ -53,11 +53,11 @@ impl ReplicatedCommand for CountWrongPassword {
         limits::check_text("id", &self.id, limits::TEXT_BYTES_MAX)?;
 
         let table = &mut state.identity.sign_ins.wrong_passwords;
-        let known = table.get(&self.id, state.time).cloned().unwrap_or_default();
-        let forgotten_us =
-            known.forgotten_us.max(state.time.as_micros()).saturating_add(self.interval_us);
-        let ends_us = known.ends_us.max(forgotten_us);
-        table.set(WrongPasswords { id: self.id.clone(), forgotten_us, ends_us, ..known });
+        let mut row = table.get(&self.id, state.time).cloned().unwrap_or_default();
+        row.id.clone_from(&self.id);
+        row.set_forgotten(row.forgotten().max(state.time) + self.interval());
+        row.set_ends(row.ends().max(row.forgotten()));
+        table.set(row);
         Ok(DONE)
     }
 }
@@ -82,12 +82,12 @@ impl ReplicatedCommand for UnlockPassword {
         }
 
         for id in &self.ids {
-            state.identity.sign_ins.wrong_passwords.set(WrongPasswords {
-                id: id.clone(),
-                forgotten_us: 0,
-                unlocked_us: state.time.as_micros(),
-                ends_us: (state.time + UNLOCK_RETENTION).as_micros(),
-            });
+            let row = WrongPasswords { id: id.clone(), ..WrongPasswords::default() };
+            state
+                .identity
+                .sign_ins
+                .wrong_passwords
+                .set(row.with_unlocked(state.time).with_ends(state.time + UNLOCK_RETENTION));
         }
         Ok(DONE)
     }

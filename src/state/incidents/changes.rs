@@ -159,8 +159,8 @@ impl Monitoring {
     /// Resolves the open incident of a subject, if there is one.
     pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
-        if end.duration_us == 0 {
-            end.duration_us = (self.now() - incident.opened()).to_micros();
+        if end.duration().is_zero() {
+            end.set_duration(self.now() - incident.opened());
         }
         end.set_severity(Severity::Info);
         self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
@@ -272,12 +272,9 @@ pub(crate) fn new_incident(
     event: &FleetEvent,
     cluster: Option<&Cluster>,
 ) -> Incident {
-    let mut incident = Incident {
-        kind: kind.into(),
-        subject: subject.to_owned(),
-        last_seen_us: cluster.map_or(0, |it| it.last_seen().as_micros()),
-        ..Incident::default()
-    };
+    let mut incident =
+        Incident { kind: kind.into(), subject: subject.to_owned(), ..Incident::default() }
+            .with_last_seen(cluster.map(Cluster::last_seen));
     if let Some(cluster) = cluster {
         describe_cluster(&mut incident, cluster);
     }

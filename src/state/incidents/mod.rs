@@ -155,7 +155,7 @@ impl Incidents {
         }
 
         let id = incident.id;
-        self.change(id, |incident| incident.calm_since_us = now.as_micros());
+        self.change(id, |incident| incident.set_calm_since(now));
         Duration::ZERO
     }
 
@@ -164,7 +164,7 @@ impl Incidents {
         let Some(incident) = self.find_open(kind, subject) else { return };
         if incident.calm_since().is_some() {
             let id = incident.id;
-            self.change(id, |incident| incident.calm_since_us = 0);
+            self.change(id, |incident| incident.set_calm_since(None));
         }
     }
 

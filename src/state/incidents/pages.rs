@@ -133,10 +133,10 @@ fn restart_if_over(
     let follows_large_burst = burst.count > OWN_PAGES_MAX && age < period.saturating_mul(2);
     *burst = IncidentBurst {
         severity: event.severity,
-        start_us: event.time_us,
         is_continued: grouping_window == GroupingWindow::WholeBurst && follows_large_burst,
         ..IncidentBurst::default()
-    };
+    }
+    .with_start(event.time());
 }
 
 /// The key of the burst's shared page. The event starts a new page if none is open.
@@ -151,7 +151,7 @@ fn shared_page(
         burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
         if grouping_window == GroupingWindow::Brief {
             let window = GROUPING_WINDOW_MAX.min(period.divided_by(GROUPING_WINDOWS_PER_BURST));
-            burst.page_until_us = (event.time() + window).as_micros();
+            burst.set_page_until(event.time() + window);
         }
     }
     burst.page.clone()

@@ -61,7 +61,7 @@ impl State {
         let now = self.time;
         self.management.clusters.modify(id, |row| {
             if row.reporters.contains(reporter) {
-                row.second_agent_seen_us = now.as_micros();
+                row.set_second_agent_seen(now);
                 row.reporters.retain(|earlier| earlier != reporter);
             }
             if row.reporters.len() >= REPORTERS_MAX {
@@ -72,8 +72,8 @@ impl State {
     }
 
     pub(super) fn has_second_agent(&self, row: &ManagedCluster, now: LogTime) -> bool {
-        let age = now - row.second_agent_seen();
-        row.second_agent_seen_us != 0 && age <= self.report_period().times(SECOND_AGENT_PERIODS)
+        let age_max = self.report_period().times(SECOND_AGENT_PERIODS);
+        row.second_agent_seen().is_some_and(|seen| now - seen <= age_max)
     }
 
     /// Registers the deployment ID that the agent has observed, because Pachyderm's chart by

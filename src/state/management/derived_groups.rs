@@ -30,7 +30,7 @@ impl State {
                 .management
                 .users
                 .get_or_new(&UserName::of_address(&current.email).into_principal());
-            self.management.users.set(KnownUser { seen_us: self.time.as_micros(), ..known });
+            self.management.users.set(known.with_seen(self.time));
         }
     }
 
@@ -38,7 +38,7 @@ impl State {
     pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, removed: &BTreeSet<String>) {
         let Some(account) = self.stored_account(key).cloned() else { return };
         let Some(current) = current_address(&account) else { return };
-        let are_groups_known = account.claimed_us > 0;
+        let are_groups_known = account.claimed().is_some();
         if current.email.is_empty() || !are_groups_known {
             return;
         }
@@ -75,20 +75,20 @@ impl State {
             let is_current = current_address(account)
                 .is_some_and(|address| UserName::are_same(&address.email, email));
             // If the account now has another address, its later logins were not made with this one.
-            let cluster_login_us = if is_current {
-                account.cluster_login_us
+            let cluster_login = if is_current {
+                account.cluster_login()
             } else {
-                account.cluster_login_us.min(holder.address.seen_us)
+                account.cluster_login().min(holder.address.seen().known())
             };
-            (cluster_login_us, Reverse(holder.address.first_seen_us))
+            (cluster_login, Reverse(holder.address.first_seen()))
         };
         let holders_with_groups =
-            self.holders_of(email).into_iter().filter(|holder| holder.account.claimed_us > 0);
+            self.holders_of(email).into_iter().filter(|holder| holder.account.claimed().is_some());
         let Some(Holder { account: top_account, .. }) = holders_with_groups.max_by_key(rank) else {
             return false;
         };
 
-        let has_logged_in_to_cluster = top_account.cluster_login_us > 0;
+        let has_logged_in_to_cluster = top_account.cluster_login().is_some();
         if has_logged_in_to_cluster {
             return top_account.id == candidate.id;
         }
@@ -98,18 +98,18 @@ impl State {
     fn set_cluster_groups(&mut self, name: &str, account: &Account) {
         let mut user = self.management.users.get_or_new(name);
         let groups = sorted_distinct(&account.groups);
-        let were_groups_known = user.groups_seen_us > 0;
+        let were_groups_known = user.groups_seen().is_some();
         let has_changed = were_groups_known && user.groups != groups;
         // The first login to a cluster is published even without a change, because other clusters
         // may still have groups from before their enrollment.
-        let is_first_login = user.revision == 0 && account.cluster_login_us > 0;
+        let is_first_login = user.revision == 0 && account.cluster_login().is_some();
 
         if has_changed || is_first_login {
             user.revision = self.management.next_revision(self.time);
             user.is_first_login = !has_changed;
             user.only_removes = false;
         }
-        self.management.users.set(KnownUser { groups, groups_seen_us: account.claimed_us, ..user });
+        self.management.users.set(KnownUser { groups, ..user }.with_groups_seen(account.claimed()));
     }
 
     /// Keeps agents from adding any group with the changes after `revision`.
@@ -126,11 +126,11 @@ impl State {
     pub(crate) fn publish_cluster_groups(&mut self, name: &str, groups: &[String]) {
         let user = KnownUser {
             groups: sorted_distinct(groups),
-            groups_seen_us: self.time.as_micros(),
             revision: self.management.next_revision(self.time),
             is_first_login: false,
             ..self.management.users.get_or_new(name)
-        };
+        }
+        .with_groups_seen(self.time);
         self.management.users.set(user);
     }
 

@@ -336,8 +336,8 @@ impl Enrollment<'_> {
             if let Some(sign_outs) = &mut cluster.sign_outs {
                 sign_outs.done.clear();
             }
-            if cluster.enrolled_us == 0 {
-                cluster.enrolled_us = now.as_micros();
+            if cluster.enrolled().is_none() {
+                cluster.set_enrolled(now);
             }
         });
         Ok(())

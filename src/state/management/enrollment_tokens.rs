@@ -183,14 +183,13 @@ impl ReplicatedCommand for CreateEnrollmentToken {
             return Err(rejection::too_many("enrollment tokens", limit));
         }
 
-        tokens.set(EnrollmentToken {
+        let token = EnrollmentToken {
             uses: 0,
             is_suspended: false,
             created_by: caller.name().to_owned(),
-            created_us: now.as_micros(),
-            expires_us: (now + Duration::from_secs(self.seconds)).as_micros(),
             ..token
-        });
+        };
+        tokens.set(token.with_created(now).with_expires(now + Duration::from_secs(self.seconds)));
         state.management.enrollment_tokens = tokens;
         Ok(DONE)
     }

@@ -18,7 +18,7 @@ impl State {
         let terms = |license: &License| (license.expires, license.grace_days, license.max_clusters);
         if terms(before) != terms(after) || before.customer != after.customer {
             self.management.counters.license_revision = self.management.next_revision(self.time);
-            self.management.counters.license_changed_us = self.time.as_micros();
+            self.management.counters.set_license_changed(self.time);
         }
     }
 }
@@ -71,7 +71,7 @@ impl Management {
         let revision = self.counters.license_revision;
         self.clusters.modify(&heartbeat.id, |row| {
             row.fetched_license = revision;
-            row.pachd_seen_us = time.map_or(0, LogTime::as_micros);
+            row.set_pachd_seen(time.unwrap_or(LogTime::NEVER));
         });
     }
 }

@@ -21,6 +21,7 @@ use crate::identity::user::User;
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::names::NoteRule;
+use crate::time::TICK;
 use crate::{LogTime, State, limits};
 
 impl ReplicatedCommand for LockUser {
@@ -136,15 +137,14 @@ impl State {
         };
 
         self.record_change(FleetEventKind::UserLocked, &lock_name, caller);
-        Ok(UserLock {
+        let lock = UserLock {
             user: lock_name,
             locked_by: caller.name().to_owned(),
-            locked_us: self.time.as_micros(),
-            id_tokens_until_us: self.id_token_expiry(self.time).as_micros(),
             // `enforce_lock` clears this flag if a login of the person is known.
             has_no_match: true,
             ..UserLock::default()
-        })
+        };
+        Ok(lock.with_locked(self.time).with_id_tokens_until(self.id_token_expiry(self.time)))
     }
 
     /// The name of a new lock. Clusters know users only by address, so a login name is replaced
@@ -155,7 +155,7 @@ impl State {
         }
 
         let addresses = self.accounts_of(person).into_iter().filter_map(current_address);
-        let Some(newest_address) = addresses.max_by_key(|address| address.seen_us) else {
+        let Some(newest_address) = addresses.max_by_key(|address| address.seen()) else {
             return name.to_owned();
         };
         let principal = UserName::of_address(&newest_address.email).into_principal();
@@ -187,7 +187,7 @@ impl State {
         if person.is_known {
             lock.has_no_match = false;
         }
-        lock.id_tokens_ended_us = self.time.as_micros();
+        lock.set_id_tokens_ended(self.time);
 
         LockApplied {
             is_known: !lock.has_no_match,
@@ -257,17 +257,18 @@ impl State {
 
         let earlier_lock = earlier_lock
             .unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
-        self.publish_lock(UserLock {
+        // Agents tell a new lock from a repeated one by this time, so it must increase.
+        let locked = until.max(earlier_lock.locked() + TICK);
+        let lock = UserLock {
             user: earlier_lock.user,
             spellings: vec![name.to_owned()],
             reason: format!("signed out, because {reason}"),
-            // Agents tell a new lock from a repeated one by this time, so it must increase.
-            locked_us: until.as_micros().max(earlier_lock.locked_us.saturating_add(1)),
             is_unlocked: true,
-            unlocked_us: self.time.as_micros(),
-            id_tokens_until_us: self.time.as_micros(),
             folds_case: true,
             ..UserLock::default()
-        });
+        };
+        self.publish_lock(
+            lock.with_locked(locked).with_unlocked(self.time).with_id_tokens_until(self.time),
+        );
     }
 }

@@ -27,7 +27,7 @@ pub struct Locks {
     ended_revisions: OrdSet<u64>,
     /// For each active lock, the time when the last ID token from before the lock expires, and the
     /// lock's revision.
-    by_expiry: OrdSet<(u64, u64)>,
+    by_expiry: OrdSet<(LogTime, u64)>,
     /// The index by name, spelling and account. Each key is paired with the revision of its lock.
     by_key: OrdSet<(Key, u64)>,
 }
@@ -90,7 +90,7 @@ impl Locks {
     /// The lock that is named after this principal, even if it has ended. Among several locks, an
     /// active one is preferred, and then the newest.
     pub fn get(&self, user: &str) -> Option<&UserLock> {
-        self.named_after(user).max_by_key(|lock| (!lock.is_unlocked, lock.locked_us))
+        self.named_after(user).max_by_key(|lock| (!lock.is_unlocked, lock.locked()))
     }
 
     pub fn is_locked(&self, user: &str) -> bool {
@@ -132,7 +132,7 @@ impl Locks {
 
     /// Whether some active lock is so old that all ID tokens from before it have expired.
     pub(super) fn has_lock_older_than_id_tokens(&self, now: LogTime) -> bool {
-        self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now.as_micros())
+        self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now)
     }
 
     /// The revision of the last lock or unlock, or 0 if the table is empty.
@@ -156,7 +156,7 @@ impl Locks {
         if lock.is_unlocked {
             self.ended_revisions.insert(lock.revision);
         } else {
-            self.by_expiry.insert((lock.id_tokens_until_us, lock.revision));
+            self.by_expiry.insert((lock.id_tokens_until(), lock.revision));
         }
         self.by_key.extend(keys(&lock));
         let lock = Arc::new(lock);
@@ -168,7 +168,7 @@ impl Locks {
         if let Some(lock) = self.by_user.remove(user) {
             self.by_revision.remove(&lock.revision);
             self.ended_revisions.remove(&lock.revision);
-            self.by_expiry.remove(&(lock.id_tokens_until_us, lock.revision));
+            self.by_expiry.remove(&(lock.id_tokens_until(), lock.revision));
             for key in keys(&lock) {
                 self.by_key.remove(&key);
             }
@@ -200,7 +200,7 @@ impl Locks {
 /// Whether a record stands for a real lock. Feature level 4 also stores the unlock of a user who
 /// was never locked, and that record has neither of these times.
 pub fn was_locked(lock: &UserLock) -> bool {
-    lock.id_tokens_until_us > 0 || lock.locked_us > 0
+    lock.id_tokens_until() != LogTime::NEVER || lock.locked() != LogTime::NEVER
 }
 
 /// Rejects everything but a user: root, in particular, cannot be locked.
@@ -219,14 +219,11 @@ impl State {
         self.management.repeat_sign_outs();
         for lock in self.management.locks.clone().active() {
             let revision = self.management.next_revision(self.time);
-            let id_tokens_until_us = self.id_token_expiry(self.time).as_micros();
-            self.management.locks.set(UserLock {
-                id_tokens_until_us,
-                // 0 means that clusters may still accept ID tokens of the user.
-                id_tokens_ended_us: 0,
-                revision,
-                ..lock.clone()
-            });
+            let mut lock = UserLock { revision, ..lock.clone() };
+            // Clusters may again accept ID tokens of the user.
+            lock.set_id_tokens_until(self.id_token_expiry(self.time));
+            lock.set_id_tokens_ended(None);
+            self.management.locks.set(lock);
         }
     }
 

@@ -83,6 +83,11 @@ impl Management {
         self.counters.revision
     }
 
+    /// The newest revision as a time, which can be slightly ahead of the log time.
+    fn revision_time(&self) -> LogTime {
+        LogTime::from_micros(self.counters.revision)
+    }
+
     pub fn clusters(&self) -> &ManagedClusters {
         &self.clusters
     }
@@ -147,7 +152,7 @@ impl State {
         {
             let last_expiry = self.time + Duration::from_secs(old_seconds);
             let counters = &mut self.management.counters;
-            counters.id_tokens_until_us = counters.id_tokens_until_us.max(last_expiry.as_micros());
+            counters.set_id_tokens_until(counters.id_tokens_until().max(last_expiry));
         }
     }
 

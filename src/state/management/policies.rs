@@ -39,7 +39,7 @@ pub struct Policies {
 pub struct Policy {
     pub definition: AccessPolicy,
     pub updated_by: String,
-    pub updated_us: u64,
+    pub updated: LogTime,
     selector: KeyedSelector,
     /// The digest of [`Policy::for_agents`], from which `version` is computed.
     digest: Digest,
@@ -48,6 +48,7 @@ pub struct Policy {
 impl Policy {
     /// Checks a policy, and sorts its principals and roles.
     pub(super) fn new(record: PolicyRecord, note_rule: NoteRule) -> Result<Policy, Rejection> {
+        let updated = record.updated();
         let given = record.policy.unwrap_or_default();
         let definition = AccessPolicy {
             principals: sorted_distinct(&given.principals),
@@ -60,7 +61,7 @@ impl Policy {
             selector: KeyedSelector::new(Selector::parse(&definition.selector)?),
             definition,
             updated_by: record.updated_by,
-            updated_us: record.updated_us,
+            updated,
             digest: Digest::default(),
         };
         if policy.selector.is_empty() && !policy.definition.selector.is_empty() {
@@ -75,31 +76,24 @@ impl Policy {
     }
 
     pub(super) fn record(&self) -> PolicyRecord {
-        PolicyRecord {
+        let record = PolicyRecord {
             policy: Some(self.definition.clone()),
             updated_by: self.updated_by.clone(),
-            updated_us: self.updated_us,
-        }
+            ..PolicyRecord::default()
+        };
+        record.with_updated(self.updated)
     }
 
     pub fn message(&self) -> v1::AccessPolicy {
         let AccessPolicy {
-            name,
-            selector,
-            principals,
-            roles,
-            project,
-            description,
-            take_over,
-            end_us,
+            name, selector, principals, roles, project, description, take_over, ..
         } = self.definition.clone();
-        let end = LogTime::from_micros(end_us).to_proto();
+        let end = self.definition.end().and_then(LogTime::to_proto);
         v1::AccessPolicy { name, selector, principals, roles, project, description, take_over, end }
     }
 
     fn has_ended(&self, now: LogTime) -> bool {
-        let end = self.definition.end();
-        end != LogTime::NEVER && end <= now
+        self.definition.end().is_some_and(|end| end <= now)
     }
 
     /// The policy without its selector and description, which could tell an agent about other
@@ -300,14 +294,15 @@ impl ReplicatedCommand for SetAccessPolicy {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        let AccessPolicy { selector, principals, roles, project, end_us, .. } =
-            self.policy.as_ref()?;
+        let policy = self.policy.as_ref()?;
+        let AccessPolicy { selector, principals, roles, project, .. } = policy;
         let clusters = if selector.is_empty() { "all clusters" } else { selector };
         let scope =
             if project.is_empty() { String::new() } else { format!(" on project {project}") };
         // The end comes before the principals, because a long record is cut.
-        let end = LogTime::from_micros(*end_us)
-            .to_proto()
+        let end = policy
+            .end()
+            .and_then(LogTime::to_proto)
             .and_then(|end| muster_text::format_time(end.seconds, 0));
         let until = end.map(|end| format!(" until {end}")).unwrap_or_default();
         Some(format!(
@@ -330,12 +325,13 @@ impl ReplicatedCommand for SetAccessPolicy {
         let record = PolicyRecord {
             policy: self.policy.clone(),
             updated_by: caller.name().to_owned(),
-            updated_us: state.time.as_micros(),
-        };
+            ..PolicyRecord::default()
+        }
+        .with_updated(state.time);
         let policy = Policy::new(record, NoteRule::of(state))?;
         selector::check_level(&policy.definition.selector, state)?;
 
-        if policy.definition.end_us > 0 {
+        if policy.definition.end().is_some() {
             state.require(Feature::ExpiringAccess)?;
         }
 

@@ -223,11 +223,7 @@ impl State {
     }
 
     pub(crate) fn fresh_protection(&self) -> Protection {
-        Protection {
-            renewed_us: self.time.as_micros(),
-            period_us: self.report_period().to_micros(),
-            ..Protection::default()
-        }
+        Protection::default().with_renewed(self.time).with_period(self.report_period())
     }
 
     /// Marks the report as outdated, because the cluster has got another agent or deployment.
@@ -263,7 +259,7 @@ impl State {
         }
         self.modify_managed(id, |row| {
             row.report = Some(report);
-            row.reported_us = now.as_micros();
+            row.set_reported(now);
         });
         progress
     }
@@ -289,8 +285,8 @@ impl State {
 
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };
         // The watchers of the fleet are notified unless only the time of the renewal has changed.
-        let must_notify = protection::is_expired(before, now)
-            || after != Protection { renewed_us: now.as_micros(), ..before.clone() };
+        let must_notify =
+            protection::is_expired(before, now) || after != before.clone().with_renewed(now);
         if must_notify {
             self.fleet.set_protection(id, after);
         } else {

@@ -11,7 +11,9 @@
 use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
-use muster_log::{BoundRole, ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
+use muster_log::{
+    BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport, reply,
+};
 
 use super::{ADMINISTRATOR, Management, policies, require_management};
 use crate::access::AccessRule;
@@ -83,15 +85,15 @@ impl Management {
         self.orphaned_locks().iter().any(|name| UserName::are_same(name, user))
     }
 
-    /// Whether this log time or revision lies in a span that a restore has discarded.
-    pub(super) fn is_discarded(&self, time: u64) -> bool {
-        self.discarded.iter().any(|span| span.after_us < time && time < span.until_us)
+    /// Whether this revision, which is a log time, lies in a span that a restore has discarded.
+    pub(super) fn is_discarded(&self, revision: u64) -> bool {
+        self.discarded.iter().any(|span| contains(span, LogTime::from_micros(revision)))
     }
 
     /// Whether the agent of this cluster got its policies, at this time, from a discarded state.
     pub(super) fn are_policies_discarded(&self, id: &str, time: u64) -> bool {
-        let was_ahead =
-            time != 0 && self.clusters.get(id).is_some_and(|row| row.lost_policies_us == time);
+        let lost = self.clusters.get(id).and_then(ManagedCluster::lost_policies);
+        let was_ahead = lost == Some(LogTime::from_micros(time));
         self.is_discarded(time) || (was_ahead && !self.discarded.is_empty())
     }
 
@@ -102,10 +104,10 @@ impl Management {
             && let Some(last) = self.discarded.pop_back()
         {
             // A rollback can be noticed after a later one.
-            if span.until_us < last.until_us && span.after_us < last.after_us {
-                span.until_us = last.until_us;
+            if span.until() < last.until() && span.after() < last.after() {
+                span.set_until(last.until());
             } else {
-                span.after_us = last.after_us;
+                span.set_after(last.after());
             }
         }
         self.discarded.push_back(span);
@@ -137,10 +139,8 @@ impl State {
         }
 
         // A revision can be ahead of the log time, and no revision in the backup is discarded.
-        let after_us = backup.as_micros().max(self.management.revision());
-        let span =
-            LostTime { after_us, until_us: self.time.as_micros(), has_deferred_changes: false };
-        self.management.discard(span);
+        let after = backup.max(self.management.revision_time());
+        self.management.discard(span(after, self.time));
     }
 
     pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
@@ -158,7 +158,7 @@ impl State {
 
         let protection = cluster.health.protection();
         let has_reported_since_restore =
-            protection.is_some_and(|protection| protection.renewed_us >= span.until_us);
+            protection.is_some_and(|protection| protection.renewed() >= span.until());
         if has_reported_since_restore { AgentPolicies::Current } else { AgentPolicies::Unknown }
     }
 
@@ -212,4 +212,12 @@ impl ReplicatedCommand for ConfirmPolicies {
         state.confirm_policies();
         Ok(DONE)
     }
+}
+
+pub(super) fn span(after: LogTime, until: LogTime) -> LostTime {
+    LostTime::default().with_after(after).with_until(until)
+}
+
+pub(super) fn contains(span: &LostTime, time: LogTime) -> bool {
+    span.after() < time && time < span.until()
 }

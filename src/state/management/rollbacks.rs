@@ -20,6 +20,7 @@ use muster_hooks::mutant;
 use muster_log::{LostTime, RecordRollback, Rejection, reply};
 use muster_types::v1::SyncRequest;
 
+use super::restores::{contains, span};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -29,10 +30,6 @@ use crate::{LogTime, State, limits};
 /// No group is restored and restarted faster. Revisions can be slightly ahead of the log time, and so
 /// could lie within a shorter gap.
 const GAP_MIN: Duration = Duration::from_millis(100);
-
-fn contains(span: &LostTime, time: u64) -> bool {
-    span.after_us < time && time < span.until_us
-}
 
 impl State {
     /// Runs before the command with this index and time. A new leader first writes an entry that is no
@@ -48,18 +45,11 @@ impl State {
         }
 
         // After a reset of the clock, the revisions stay far in the future.
-        let revision = self.management.revision();
-        let after_us = if revision < time.as_micros() {
-            self.time.as_micros().max(revision)
-        } else {
-            self.time.as_micros()
-        };
+        let revision = self.management.revision_time();
+        let after = if revision < time { self.time.max(revision) } else { self.time };
+
         let gaps = &mut self.management.gaps;
-        gaps.push_back(LostTime {
-            after_us,
-            until_us: time.as_micros(),
-            has_deferred_changes: false,
-        });
+        gaps.push_back(span(after, time));
         if gaps.len() > limits::LOG_GAPS_MAX {
             gaps.pop_front();
         }
@@ -93,34 +83,34 @@ impl State {
             return false;
         }
         self.management.gaps.iter().any(|gap| has_seen(witness, gap))
-            || witness.seen_us.iter().any(|&time| self.is_ahead(time))
+            || witness.seen().any(|time| self.is_ahead(time))
             || self.has_unknown_policies_ahead(witness)
     }
 
     /// A witness is ahead until the first command after the restart, and for as long as the group's
     /// time waits for an operator after a downtime of more than a week.
-    fn is_ahead(&self, time: u64) -> bool {
-        time > self.time.as_micros().max(self.management.revision())
+    fn is_ahead(&self, time: LogTime) -> bool {
+        time > self.time.max(self.management.revision_time())
     }
 
     fn has_unknown_policies_ahead(&self, witness: &RecordRollback) -> bool {
         let row = self.management.clusters.get(&witness.cluster);
-        self.is_ahead(witness.policies_us)
-            && row.is_some_and(|row| row.lost_policies_us != witness.policies_us)
+        self.is_ahead(witness.policies())
+            && row.is_some_and(|row| row.lost_policies() != Some(witness.policies()))
     }
 
     /// What agents get as the server's group. It changes with each rollback, like the ID after a
     /// restore, so that they fetch all locks again and report those that are lost.
     pub fn group_for_agents(&self, group_id: &str) -> String {
-        match self.management.counters.rollback_us {
-            0 => group_id.to_owned(),
-            time => format!("{group_id}-{time}"),
+        match self.management.counters.rollback() {
+            None => group_id.to_owned(),
+            Some(time) => format!("{group_id}-{}", time.as_micros()),
         }
     }
 }
 
 fn has_seen(witness: &RecordRollback, gap: &LostTime) -> bool {
-    witness.seen_us.iter().chain([&witness.policies_us]).any(|&time| contains(gap, time))
+    witness.seen().chain([witness.policies()]).any(|time| contains(gap, time))
 }
 
 fn name_of(witness: &RecordRollback) -> String {
@@ -151,7 +141,7 @@ impl ReplicatedCommand for RecordRollback {
         // No span of the log's time contains such policies, and one that reached into the future would
         // keep other agents from getting theirs.
         if state.has_unknown_policies_ahead(self) {
-            state.modify_managed(&self.cluster, |row| row.lost_policies_us = self.policies_us);
+            state.modify_managed(&self.cluster, |row| row.set_lost_policies(self.policies()));
         }
 
         let now = state.time;
@@ -167,16 +157,12 @@ impl ReplicatedCommand for RecordRollback {
         }
         if management.discarded.is_empty() {
             // The empty span only says that the policies are not confirmed.
-            let span = LostTime {
-                after_us: now.as_micros(),
-                until_us: now.as_micros(),
-                has_deferred_changes: false,
-            };
-            management.discard(span);
+            management.discard(span(now, now));
         }
 
         if is_new {
-            management.counters.rollback_us = management.next_revision(now);
+            management.next_revision(now);
+            management.counters.set_rollback(management.revision_time());
             state.note_lost_id_tokens();
         }
         if !state.quarantine.is_active() {

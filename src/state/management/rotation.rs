@@ -51,8 +51,7 @@ impl ReplicatedCommand for RequestRotation {
 
             let revision =
                 *shared_revision.get_or_insert_with(|| state.management.next_revision(now));
-            let rotation =
-                Rotation { revision, requested_us: now.as_micros(), clients: Vec::new() };
+            let rotation = Rotation { revision, ..Rotation::default() }.with_requested(now);
             state.modify_managed(id, |cluster| cluster.rotation = Some(rotation));
         }
         Ok(DONE)
@@ -173,7 +172,7 @@ impl State {
         self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP_SECONDS));
         self.modify_managed(id, |cluster| {
             cluster.rotation = None;
-            cluster.rotated_us = now.as_micros();
+            cluster.set_rotated(now);
         });
         self.fleet.record_update(id, &agent_name(id), "secrets rotated");
     }

@@ -263,13 +263,15 @@ fn locks_to_apply(
 fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
     // The agent revokes repeatedly for as long as an ID token from before the lock may be accepted.
     // Muster can end only the ID tokens of its built-in provider before they expire.
-    let are_id_tokens_ended = provider == LoginProvider::BuiltIn && lock.id_tokens_ended_us > 0;
-    let until = if are_id_tokens_ended { lock.id_tokens_ended_us } else { lock.id_tokens_until_us };
+    let until = match (provider, lock.id_tokens_ended()) {
+        (LoginProvider::BuiltIn, Some(ended)) => ended,
+        (LoginProvider::BuiltIn, None) | (LoginProvider::Other, _) => lock.id_tokens_until(),
+    };
     LockChange {
         user: lock.user.clone(),
         spellings: lock.spellings.clone(),
         locked_at: lock.locked().to_proto(),
-        id_tokens_expire_at: LogTime::from_micros(until).to_proto(),
+        id_tokens_expire_at: until.to_proto(),
         unlocked: lock.is_unlocked,
     }
 }

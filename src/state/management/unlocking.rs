@@ -59,11 +59,7 @@ impl ReplicatedCommand for UnlockUser {
 impl State {
     pub(super) fn end_lock(&mut self, lock: UserLock) {
         self.management.enrollment_tokens.resume_after(&lock);
-        self.publish_lock(UserLock {
-            is_unlocked: true,
-            unlocked_us: self.time.as_micros(),
-            ..lock
-        });
+        self.publish_lock(UserLock { is_unlocked: true, ..lock }.with_unlocked(self.time));
     }
 
     /// The active locks that an unlock of `name` ends:
@@ -132,8 +128,8 @@ impl State {
         if is_reported_by_agent {
             // With these times, agents treat the record like any other ended lock: they revoke the
             // user's tokens a last time, and confirm the unlock.
-            lock.locked_us = self.time.as_micros();
-            lock.id_tokens_until_us = self.time.as_micros();
+            lock.set_locked(self.time);
+            lock.set_id_tokens_until(self.time);
         }
         Some(lock)
     }
@@ -145,7 +141,7 @@ impl State {
         let matching_locks = self.management.locks.of_address(name);
         let locks: BTreeMap<_, _> =
             matching_locks.map(|lock| (lock.revision, lock.clone())).collect();
-        let Some(locked_us) = locks.values().map(|lock| lock.locked_us).max() else {
+        let Some(locked) = locks.values().map(|lock| lock.locked()).max() else {
             return Err(invalid("user", "no lock refuses this address"));
         };
         if locks.values().any(|lock| lock.accounts.is_empty()) {
@@ -158,20 +154,16 @@ impl State {
         self.management.locks.make_room()?;
 
         for lock in locks.into_values() {
-            self.remove_address_from_lock(lock, name, locked_us);
+            self.remove_address_from_lock(lock, name, locked);
         }
         // An agent that was offline for the whole lock must still revoke the former owner's tokens.
-        self.sign_out_of_clusters(
-            name,
-            LogTime::from_micros(locked_us),
-            "the address has a new owner",
-        );
+        self.sign_out_of_clusters(name, locked, "the address has a new owner");
         Ok(())
     }
 
     /// Takes the address in `name` from a lock and from the accounts of that lock, and publishes
-    /// the lock. `locked_us` is the start of the newest lock of this address.
-    fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked_us: u64) {
+    /// the lock. `locked` is the start of the newest lock of this address.
+    fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked: LogTime) {
         let email = UserName::without_prefix(name);
         self.take_address(&lock.accounts, email);
         lock.spellings.retain(|spelling| !UserName::are_same(spelling, name));
@@ -180,12 +172,8 @@ impl State {
         // owner. So the lock ends under that name, and continues under a placeholder.
         if UserName::are_same(&lock.user, name) {
             let freed_name = std::mem::replace(&mut lock.user, self.name_for_former_owner(email));
-            self.publish_lock(UserLock {
-                user: freed_name,
-                locked_us,
-                is_unlocked: true,
-                ..UserLock::default()
-            });
+            let lock = UserLock { user: freed_name, is_unlocked: true, ..UserLock::default() };
+            self.publish_lock(lock.with_locked(locked));
         }
         self.publish_lock(lock);
     }

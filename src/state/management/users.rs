@@ -14,7 +14,7 @@ use muster_text::case;
 use prost::Message as _;
 
 use crate::auth::principal::GROUP_PREFIX;
-use crate::limits;
+use crate::{LogTime, limits};
 
 /// Sorts all spellings of a principal next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,7 @@ struct Key {
 pub struct KnownUsers {
     by_name: OrdMap<Key, Arc<KnownUser>>,
     /// The users in the order of their last logins.
-    by_login: OrdSet<(u64, Key)>,
+    by_login: OrdSet<(LogTime, Key)>,
     /// The users who have a change of groups for agents to fetch.
     by_revision: OrdMap<u64, Arc<KnownUser>>,
     /// The encoded size of all records.
@@ -62,7 +62,7 @@ impl KnownUsers {
         if records.iter().any(|record| record.user == user) {
             return None;
         }
-        let newest_record = records.into_iter().max_by_key(|record| record.seen_us)?;
+        let newest_record = records.into_iter().max_by_key(|record| record.seen())?;
         Some(newest_record.user.as_str())
     }
 
@@ -96,7 +96,7 @@ impl KnownUsers {
         self.remove(&key);
 
         self.bytes += user.encoded_len();
-        self.by_login.insert((user.seen_us, key.clone()));
+        self.by_login.insert((user.seen(), key.clone()));
         // The revision is 0 until agents have something to fetch about the user.
         if user.revision > 0 {
             self.by_revision.insert(user.revision, Arc::clone(&user));
@@ -117,7 +117,7 @@ impl KnownUsers {
     fn remove(&mut self, key: &Key) {
         if let Some(user) = self.by_name.remove(key) {
             self.bytes = self.bytes.saturating_sub(user.encoded_len());
-            self.by_login.remove(&(user.seen_us, key.clone()));
+            self.by_login.remove(&(user.seen(), key.clone()));
             self.by_revision.remove(&user.revision);
         }
     }

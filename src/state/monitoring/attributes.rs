@@ -176,14 +176,9 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
         Some(false) => parts.push("unmuted".to_owned()),
         None => (),
     }
-    if let Some(until) = change.maintenance_until_us {
+    if let Some(until) = change.maintenance_until() {
         let name = &change.maintenance_name;
-        parts.push(describe_maintenance(
-            LogTime::from_micros(until),
-            name,
-            &change.maintenance_reason,
-            now,
-        ));
+        parts.push(describe_maintenance(until, name, &change.maintenance_reason, now));
     }
 
     match change.interval_ms {
@@ -389,7 +384,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         } else {
             String::new()
         };
-        if self.maintenance_until_us.is_some() {
+        if self.maintenance_until().is_some() {
             state.fleet.record_silences(&changed, caller.name());
         }
         for (id, attributes) in changed {

@@ -10,20 +10,19 @@ use muster_log::{
     RejectionKind, Severity, reply,
 };
 
+use super::Monitoring;
+use super::attributes::invalid;
+use super::cluster_health::counts::ClusterCounts;
+use super::cluster_health::status::Status;
+use super::muster_health::own_outages::Outage;
+use super::sentences::format_seconds;
 use crate::access::{AccessRule, FLEET_CHANGE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Fleet;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
-use crate::monitoring::attributes::invalid;
-use crate::monitoring::cluster_health::counts::ClusterCounts;
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::muster_health::own_outages::Outage;
-use crate::monitoring::sentences::format_seconds;
-use crate::selector;
-use crate::time::{DurationExt as _, LogTime};
-use crate::{State, limits, rejection};
+use crate::time::LogTime;
+use crate::{State, limits, rejection, selector};
 
 impl ReplicatedCommand for EvaluateFleet {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -113,12 +112,9 @@ impl Monitoring {
         } else {
             (FleetEventKind::LeaderChanged, Severity::None)
         };
-        self.record_event(FleetEvent {
-            kind: kind.into(),
-            duration_us: duration.to_micros(),
-            severity: severity.into(),
-            ..FleetEvent::default()
-        });
+        let event =
+            FleetEvent { kind: kind.into(), severity: severity.into(), ..FleetEvent::default() };
+        self.record_event(event.with_duration(duration));
     }
 }
 
@@ -183,15 +179,15 @@ impl ReplicatedCommand for DeclareOutage {
         } else if state.has(Feature::ExactDowntimes) {
             state.fleet.excuse_downtimes(&declared.region, Outage { start, end });
         }
-        state.fleet.monitoring.record_event(FleetEvent {
+        let event = FleetEvent {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),
             region: declared.region.clone(),
-            duration_us: (end - start).to_micros(),
             reason: "declared".to_owned(),
             principal: caller.name().to_owned(),
             ..FleetEvent::default()
-        });
+        };
+        state.fleet.monitoring.record_event(event.with_duration(end - start));
         state.fleet.all_changed();
         Ok(DONE)
     }

@@ -155,7 +155,7 @@ pub fn kind_name(kind: FleetEventKind) -> String {
 /// The ID of an event: a ULID of its time and number. So IDs increase, and stay unique after an older
 /// state was restored.
 pub fn event_id(event: &FleetEvent) -> String {
-    let value = (u128::from(event.time_us / 1000) << 80) | u128::from(event.sequence);
+    let value = (u128::from(event.time().as_micros() / 1000) << 80) | u128::from(event.sequence);
     let digits = (0..26).rev().map(|digit| (value >> (digit * 5)) & 31);
     let letters = digits.filter_map(|digit| ULID_DIGITS.get(usize::try_from(digit).ok()?).copied());
     letters.map(char::from).collect()

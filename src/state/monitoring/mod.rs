@@ -143,22 +143,15 @@ impl Monitoring {
         if self.has_incidents {
             self.recorded(event);
         } else if self.is_enabled {
-            let event = FleetEvent {
-                index: self.entry_index,
-                time_us: self.entry_time.as_micros(),
-                ..event
-            };
+            let event = FleetEvent { index: self.entry_index, ..event }.with_time(self.entry_time);
             self.event_windows.record(&mut self.events, event);
         }
     }
 
     /// Records an event of the current entry, and returns it with its number and time.
     pub(crate) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
-        self.events.record(FleetEvent {
-            index: self.entry_index,
-            time_us: self.entry_time.as_micros(),
-            ..event
-        })
+        let event = FleetEvent { index: self.entry_index, ..event };
+        self.events.record(event.with_time(self.entry_time))
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {

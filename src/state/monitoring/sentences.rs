@@ -64,7 +64,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterRestarting => {
             format!("{clusters} sends heartbeats as if it restarts again and again")
         }
-        Kind::ClusterRecovered if event.duration_us > 0 => {
+        Kind::ClusterRecovered if !event.duration().is_zero() => {
             format!("{clusters} {are} back after {duration}: {current}, was {previous}")
         }
         Kind::ClusterRecovered if previous.is_empty() => {

@@ -3,7 +3,7 @@
 //! - A receiver's `position` is the sequence number up to which it is done with the events that
 //!   belong to no incident. Updates of incidents track their own deliveries.
 //! - An update is *skipped* when the leader gives it up. A failure without a further attempt has
-//!   `next_us` 0.
+//!   no `next` time.
 //! - A [`RecordDeliveries`] names the receiver's `id`, so a new ID rejects the results of requests
 //!   that are still running. A new `revision` makes the leader end its delays.
 //! - *Sealed* means encrypted with the data key.
@@ -18,6 +18,7 @@ use muster_log::{
 use muster_pachyderm::auth_v2::Permission;
 
 use super::recipients::{addresses_of, recipient_view, recipients_of, with_view};
+use super::{UrlForm, bit_of, check, needs_incidents, urls_of};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -25,8 +26,7 @@ use crate::incidents::{IncidentExt as _, Recipient};
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::severity_name;
-use crate::notifications::{UrlForm, bit_of, check, needs_incidents, urls_of};
-use crate::time::LogTime;
+use crate::time::{LogTime, TICK};
 use crate::{State, limits, rejection};
 
 /// Only administrators have this permission.
@@ -175,8 +175,11 @@ fn rotate_secret(command: &SetReceiver, receiver: &mut ReceiverRecord, now: LogT
     }
 
     let until = now + limits::PREVIOUS_SECRET_LIFETIME_MAX;
-    receiver.previous_until_us =
-        if receiver.secret_sealed.is_empty() { 0 } else { until.as_micros() };
+    receiver.set_previous_until(if receiver.secret_sealed.is_empty() {
+        LogTime::NEVER
+    } else {
+        until
+    });
     receiver.previous_secret_sealed =
         std::mem::replace(&mut receiver.secret_sealed, command.secret_sealed.clone());
 }
@@ -189,7 +192,7 @@ fn reset_recipients(
     previous_addresses: &[String],
 ) {
     receiver.id = state.index;
-    receiver.failing_since_us = 0;
+    receiver.set_failing_since(None);
     receiver.recipients.clear();
     receiver.failed.clear();
     receiver.results.clear();
@@ -201,8 +204,8 @@ fn reset_recipients(
 fn resume_and_store(state: &mut State, mut receiver: ReceiverRecord) {
     receiver.revision = state.index;
     receiver.disabled = false;
-    receiver.paused_until_us = 0;
-    receiver.recipients.iter_mut().for_each(|recipient| recipient.paused_until_us = 0);
+    receiver.set_paused_until(LogTime::NEVER);
+    receiver.recipients.iter_mut().for_each(|recipient| recipient.set_paused_until(LogTime::NEVER));
     state.repeat_skipped(&mut receiver);
     state.receivers.insert(receiver);
 }
@@ -250,7 +253,7 @@ impl ReplicatedCommand for RetryDeliveries {
             receiver.recipients.iter_mut().flat_map(|recipient| &mut recipient.failed);
         for failed in receiver.failed.iter_mut().chain(recipient_failures) {
             // The attempt is due now. The time 0 would mean that there is no further attempt.
-            failed.next_us = state.time.as_micros().max(1);
+            failed.set_next(state.time.max(LogTime::NEVER + TICK));
         }
         resume_and_store(state, receiver);
         Ok(DONE)
@@ -365,9 +368,9 @@ fn record_updates(
         }
     }
 
-    let has_given_up = command.failed.iter().any(|failed| failed.next_us == 0);
-    if can_skip && has_given_up && receiver.skipped_us == 0 {
-        receiver.skipped_us = state.time.as_micros();
+    let has_given_up = command.failed.iter().any(|failed| failed.next().is_none());
+    if can_skip && has_given_up && receiver.skipped().is_none() {
+        receiver.set_skipped(state.time);
     }
 }
 
@@ -381,15 +384,15 @@ fn has_skipped_start_or_end(recipient: Recipient, incident: &Incident) -> bool {
 /// such as a reminder.
 fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
     match command.is_failing {
-        Some(true) if receiver.failing_since_us == 0 => {
-            receiver.failing_since_us = now.as_micros();
+        Some(true) if receiver.failing_since().is_none() => {
+            receiver.set_failing_since(now);
         }
-        Some(false) => receiver.failing_since_us = 0,
+        Some(false) => receiver.set_failing_since(None),
         Some(true) | None => (),
     }
-    receiver.paused_until_us = command.paused_until_us.unwrap_or(receiver.paused_until_us);
+    receiver.set_paused_until(command.paused_until().unwrap_or(receiver.paused_until()));
     if command.has_repeated {
-        receiver.repeated_us = now.as_micros();
+        receiver.set_repeated(now);
     }
 }
 
@@ -405,7 +408,7 @@ fn add_failed(failures: &mut Vec<FailedDelivery>, failed: FailedDelivery) {
         Err(at) => failures.insert(at, failed),
     }
     if failures.len() > limits::FAILED_DELIVERIES_MAX {
-        let oldest_given_up = failures.iter().position(|failure| failure.next_us == 0);
+        let oldest_given_up = failures.iter().position(|failure| failure.next().is_none());
         failures.remove(oldest_given_up.unwrap_or(0));
     }
 }
@@ -415,7 +418,7 @@ fn record_result(receiver: &mut ReceiverRecord, result: &DeliveryResult, now: Lo
         return;
     }
     receiver.results.retain(|it| it.url != result.url);
-    receiver.results.push(DeliveryResult { time_us: now.as_micros(), ..result.clone() });
+    receiver.results.push(result.clone().with_time(now));
 }
 
 impl ReplicatedCommand for ReencryptReceiver {

@@ -53,17 +53,17 @@ impl State {
         }
     }
 
-    /// Whether a problem has lasted for this many grace periods. `since` is `NEVER` without a problem.
-    fn has_lasted_periods(&self, since: LogTime, periods: u64) -> bool {
+    /// Whether a problem has lasted for this many grace periods. `since` is `None` without a problem.
+    fn has_lasted_periods(&self, since: Option<LogTime>, periods: u64) -> bool {
         let delay = self.fleet.monitoring.grace().times(periods);
-        since != LogTime::NEVER && since <= self.time - delay
+        since.is_some_and(|since| since <= self.time - delay)
     }
 
     fn failure_events(&self) -> Vec<FleetEvent> {
         let failing = self.receivers.iter().filter(|receiver| {
             receiver.disabled
                 || self.has_lasted_periods(receiver.failing_since(), RECEIVER_FAILURE_PERIODS)
-                || receiver.skipped_us > 0
+                || receiver.skipped().is_some()
         });
         failing.map(|receiver| self.failure_event(receiver)).collect()
     }
@@ -113,23 +113,24 @@ impl State {
     /// Queues the skipped updates again, and deletes the failures that were given up. If any update
     /// is queued, the receiver counts as failing until it has accepted the update.
     pub(super) fn repeat_skipped(&mut self, receiver: &mut ReceiverRecord) {
-        if receiver.skipped_us == 0 {
+        if receiver.skipped().is_none() {
             return;
         }
 
         let has_queued_any = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
         if has_queued_any {
-            receiver.failing_since_us = receiver.skipped_us;
+            let skipped = receiver.skipped();
+            receiver.set_failing_since(skipped);
             for recipient in &mut receiver.recipients {
-                recipient.failing_since_us = receiver.skipped_us;
+                recipient.set_failing_since(skipped);
             }
         }
 
-        receiver.failed.retain(|failed| failed.next_us > 0);
+        receiver.failed.retain(|failed| failed.next().is_some());
         for recipient in &mut receiver.recipients {
-            recipient.failed.retain(|failed| failed.next_us > 0);
+            recipient.failed.retain(|failed| failed.next().is_some());
         }
-        receiver.skipped_us = 0;
+        receiver.set_skipped(None);
         receiver.skipped_severity = 0;
     }
 }

@@ -23,7 +23,7 @@ use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::EventLog;
 use crate::selector::{Selector, is_label_value};
 use crate::snapshot::{RecordChunks, StateLoadError};
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 /// A stored URL has this prefix if it is encrypted.
 pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";
@@ -113,13 +113,13 @@ pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
     receiver.position = 0;
     receiver.disabled = false;
     receiver.slot = 0;
-    receiver.failing_since_us = 0;
-    receiver.paused_until_us = 0;
-    receiver.repeated_us = 0;
+    receiver.set_failing_since(None);
+    receiver.set_paused_until(LogTime::NEVER);
+    receiver.set_repeated(LogTime::NEVER);
     receiver.failed.clear();
     receiver.results.clear();
     receiver.recipients.clear();
-    receiver.skipped_us = 0;
+    receiver.set_skipped(None);
     receiver.skipped_severity = 0;
 }
 

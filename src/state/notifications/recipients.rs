@@ -6,7 +6,7 @@
 use muster_log::{ReceiverRecord, RecipientRecord};
 
 use crate::level::Feature;
-use crate::{State, limits};
+use crate::{LogTime, State, limits};
 
 // The progress of an update has one bit of a `u64` for each recipient.
 const _: () = assert!(limits::RECEIVER_RECIPIENTS_MAX < 64);
@@ -32,7 +32,7 @@ fn index(position: Option<u32>) -> Option<usize> {
 
 /// A recipient without a record of its own inherits the time of the receiver's last reminder.
 fn initial_record(receiver: &ReceiverRecord) -> RecipientRecord {
-    RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() }
+    RecipientRecord::default().with_repeated(receiver.repeated())
 }
 
 /// The receiver as if it had only this recipient.
@@ -40,12 +40,15 @@ pub fn recipient_view(receiver: &ReceiverRecord, position: Option<u32>) -> Recei
     let mut view = receiver.clone();
     let Some(at) = index(position) else { return view };
 
-    let RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us } =
+    let recipient =
         receiver.recipients.get(at).cloned().unwrap_or_else(|| initial_record(receiver));
 
     view.settings.get_or_insert_default().email_to =
         Vec::from_iter(addresses_of(receiver).get(at).cloned());
-    ReceiverRecord { failed, results, failing_since_us, paused_until_us, repeated_us, ..view }
+    view.set_failing_since(recipient.failing_since());
+    view.set_paused_until(recipient.paused_until());
+    view.set_repeated(recipient.repeated());
+    ReceiverRecord { failed: recipient.failed, results: recipient.results, ..view }
 }
 
 /// Merges the changed `view` of the recipient at `position` back into the `receiver`.
@@ -60,11 +63,11 @@ pub(super) fn with_view(
     recipients.resize(addresses_of(receiver).len(), initial_record(receiver));
 
     if let Some(recipient) = recipients.get_mut(at) {
-        let ReceiverRecord {
-            failed, results, failing_since_us, paused_until_us, repeated_us, ..
-        } = view.clone();
-        *recipient =
-            RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us };
+        recipient.failed.clone_from(&view.failed);
+        recipient.results.clone_from(&view.results);
+        recipient.set_failing_since(view.failing_since());
+        recipient.set_paused_until(view.paused_until());
+        recipient.set_repeated(view.repeated());
 
         // The recipients share the limit, because the receiver must fit into a record of a snapshot.
         let failed_max = limits::FAILED_DELIVERIES_MAX / addresses_of(receiver).len();
@@ -86,20 +89,13 @@ fn with_recipients(receiver: ReceiverRecord, recipients: Vec<RecipientRecord>) -
     // The worst result is the newest error, or the newest success if there is no error.
     let results = recipients.iter().flat_map(|recipient| &recipient.results);
     let worst_result =
-        results.max_by_key(|result| (!result.error.is_empty(), result.time_us)).cloned();
-    let first_failure = recipients
-        .iter()
-        .map(|recipient| recipient.failing_since_us)
-        .filter(|since| *since > 0)
-        .min();
-    let longest_pause = recipients.iter().map(|recipient| recipient.paused_until_us).max();
+        results.max_by_key(|result| (!result.error.is_empty(), result.time())).cloned();
+    let first_failure = recipients.iter().filter_map(RecipientRecord::failing_since).min();
+    let longest_pause = recipients.iter().map(|recipient| recipient.paused_until()).max();
 
-    ReceiverRecord {
-        failed,
-        results: Vec::from_iter(worst_result),
-        failing_since_us: first_failure.unwrap_or(0),
-        paused_until_us: longest_pause.unwrap_or(0),
-        recipients,
-        ..receiver
-    }
+    let receiver =
+        ReceiverRecord { failed, results: Vec::from_iter(worst_result), recipients, ..receiver };
+    receiver
+        .with_failing_since(first_failure)
+        .with_paused_until(longest_pause.unwrap_or(LogTime::NEVER))
 }

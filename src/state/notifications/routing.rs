@@ -131,7 +131,8 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
         let stored = state.fleet.monitoring.events().get(event);
         event > receiver.position || stored.is_none_or(|it| it.incident != 0)
     };
-    let failed = receiver.failed.iter().filter(|it| it.next_us > 0 && is_counted(it.event)).count();
+    let failed =
+        receiver.failed.iter().filter(|it| it.next().is_some() && is_counted(it.event)).count();
 
     (state.incidents().waiting(bit_of(receiver)) + to_u64(events)).saturating_sub(to_u64(failed))
 }

@@ -65,7 +65,7 @@ pub(super) fn of_principal(
         lock: management.locks().of_address(&principal).next().map(lock_message),
         principal,
         groups,
-        groups_seen_at: user.and_then(|it| it.groups_seen().to_proto()),
+        groups_seen_at: user.and_then(|it| it.groups_seen()?.to_proto()),
         grants,
         time: view.now.to_proto(),
     })

@@ -68,7 +68,7 @@ pub(crate) fn management_message(
 
     Some(ClusterManagement {
         managed: report.is_some(),
-        enrolled_at: row.enrolled().to_proto(),
+        enrolled_at: row.enrolled().and_then(LogTime::to_proto),
         clients: clients.cloned().collect(),
         policies: selecting.iter().map(|it| it.definition.name.clone()).collect(),
         policies_applied: conditions.as_ref().is_some_and(Conditions::are_policies_applied),

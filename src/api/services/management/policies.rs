@@ -231,7 +231,7 @@ pub(super) fn list(
         policy: Some(policy.message()),
         version: versions::of(&policy.definition),
         updated_by: policy.updated_by.clone(),
-        updated_at: LogTime::from_micros(policy.updated_us).to_proto(),
+        updated_at: policy.updated.to_proto(),
         warnings: if request.definitions_only {
             Vec::new()
         } else {

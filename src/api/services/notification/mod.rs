@@ -238,7 +238,7 @@ fn status_message(
     let failed = receiver.failed.iter().map(|failed| FailedNotification {
         event: events.get(failed.event).map(|event| event_message(event)),
         attempts: failed.attempts,
-        next_attempt: failed.next().to_proto(),
+        next_attempt: failed.next().and_then(LogTime::to_proto),
         error: failed.error.clone(),
     });
     let attempts = receiver.results.iter().filter_map(|result| {

@@ -31,12 +31,17 @@ impl ReplicatedCommand for ChangeScimResource {
         state.identity.connectors.require(&self.connector_id)?;
         if self.is_refused {
             state.require(Feature::DirectoryCoverage)?;
-            state.directory_mut(&self.connector_id).status.scim_refused_us = state.time.as_micros();
+            state
+                .identity
+                .directories
+                .of_mut(&self.connector_id)
+                .status
+                .set_scim_refused(state.time);
             return Ok(DONE);
         }
         let stored = check(self, &state.scim_table(&self.connector_id))?;
 
-        state.directory_mut(&self.connector_id).status.scim_request_us = state.time.as_micros();
+        state.identity.directories.of_mut(&self.connector_id).status.set_scim_request(state.time);
         match (&self.content, stored) {
             (Some(content), stored) => store(self, state, content, stored),
             (None, Some(stored)) => delete(self, state, &stored),
@@ -112,12 +117,10 @@ fn store(
     content: &ScimContent,
     stored: Option<ScimResource>,
 ) {
-    let mut resource = stored.unwrap_or(ScimResource {
-        id: command.id,
-        kind: command.kind().into(),
-        created_us: state.time.as_micros(),
-        ..ScimResource::default()
-    });
+    let mut resource = stored.unwrap_or(
+        ScimResource { id: command.id, kind: command.kind().into(), ..ScimResource::default() }
+            .with_created(state.time),
+    );
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
     } else if state.has(Feature::DirectoryCoverage) {
@@ -127,8 +130,8 @@ fn store(
         resource.content = Some(content.clone());
         resource.revision = state.index;
     }
-    resource.modified_us = state.time.as_micros();
-    state.directory_mut(&command.connector_id).scim.set(resource.clone());
+    resource.set_modified(state.time);
+    state.identity.directories.of_mut(&command.connector_id).scim.set(resource.clone());
 
     if command.kind() == ScimKind::User {
         state.follow_scim_user(&command.connector_id, &resource);
@@ -159,7 +162,7 @@ fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource
         state.set_scim_absence(&command.connector_id, user_id, Absence::ScimDeleted);
     }
 
-    let table = &mut state.directory_mut(&command.connector_id).scim;
+    let table = &mut state.identity.directories.of_mut(&command.connector_id).scim;
     for group in table.clone().groups_of(stored.id) {
         table.remove_member(group, stored.id);
     }

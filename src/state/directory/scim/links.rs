@@ -5,7 +5,7 @@ use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
 
 use super::{ScimKey, ScimTable, content_of};
 use crate::auth::user_name::UserName;
-use crate::directory::findings::{Source, is_absent};
+use crate::directory::findings::{Source, is_absent, last_removed};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
@@ -90,9 +90,8 @@ impl<'a> AccountNames<'a> {
 /// Whether `user` already existed when the account was removed, and shares only its address. Such a
 /// user, for example the leaver's second user for administration, must not bring the leaver back.
 fn is_leftover_of(state: &State, user: &ScimResource, account: &Account) -> bool {
-    let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
     is_absent(account)
-        && user.created_us < removed_us
+        && user.created() < last_removed(account)
         && AccountNames::of(state, account).matched_by(user) == Some(MatchedAttribute::Email)
 }
 
@@ -124,7 +123,7 @@ impl State {
     /// user's activation or deactivation on to all linked accounts.
     pub(super) fn follow_scim_user(&mut self, connector: &str, user: &ScimResource) {
         for user_id in self.accounts_to_link(connector, user) {
-            self.directory_mut(connector).scim.link(user.id, &user_id);
+            self.identity.directories.of_mut(connector).scim.link(user.id, &user_id);
             self.set_scim_absence(connector, &user_id, absence_of(user));
         }
         for user_id in &user.accounts {
@@ -194,7 +193,7 @@ impl State {
             && !self.is_other_leaver(user, key)
             && names.moves_to(user, &table)
         {
-            self.directory_mut(key.connector).scim.link(user.id, key.user_id);
+            self.identity.directories.of_mut(key.connector).scim.link(user.id, key.user_id);
             self.set_scim_absence(key.connector, key.user_id, absence_of(user));
         }
     }

@@ -47,12 +47,12 @@ impl<'a> GroupChange<'a> {
         }
 
         for user in removed.difference(&added).filter_map(|id| before.get(ScimKind::User, *id)) {
-            state.directory_mut(connector).scim.remove_member(group, user.id);
+            state.identity.directories.of_mut(connector).scim.remove_member(group, user.id);
             self.queue_removal(state, &before, user);
         }
         for user in added.iter().filter_map(|id| before.get(ScimKind::User, *id)) {
             if !before.is_member(group, user.id) {
-                state.directory_mut(connector).scim.add_member(group, user.id);
+                state.identity.directories.of_mut(connector).scim.add_member(group, user.id);
                 self.cancel_removal(state, user);
                 if state.has(Feature::DirectoryCoverage) {
                     self.expire_outdated_sessions(state, user);

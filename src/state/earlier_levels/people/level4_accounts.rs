@@ -21,21 +21,21 @@ struct AddressUse<'a> {
     account: AccountRef<'a>,
     email: &'a str,
     is_verified: bool,
-    seen_us: u64,
+    seen: LogTime,
 }
 
 impl<'a> AddressUse<'a> {
-    fn of(connector: &'a str, person: Option<&'a Person>, seen_us: u64) -> Option<Self> {
+    fn of(connector: &'a str, person: Option<&'a Person>, seen: LogTime) -> Option<Self> {
         let account = AccountRef::new(connector, person);
         let person = person?;
-        Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
+        Some(Self { account, email: &person.email, is_verified: person.email_verified, seen })
     }
 
     /// Whether the same connector has since given the address to the account of `other`. Both uses
     /// must be of the same address.
     fn has_passed_to(&self, other: &AddressUse<'_>) -> bool {
         other.is_verified
-            && other.seen_us > self.seen_us
+            && other.seen > self.seen
             && other.account.connector == self.account.connector
             && other.account.user_id != self.account.user_id
     }
@@ -51,15 +51,15 @@ impl State {
                 account,
                 email: &address.email,
                 is_verified: address.is_verified,
-                seen_us: address.seen_us,
+                seen: address.seen(),
             })
         });
         let sessions = self.identity.sign_ins.sessions.iter().filter_map(|session| {
-            AddressUse::of(&session.connector_id, session.person.as_ref(), session.confirmed_us)
+            AddressUse::of(&session.connector_id, session.person.as_ref(), session.confirmed())
         });
         let grants = self.identity.refresh_tokens.iter().filter_map(|family| {
             let grant = family.grant.as_ref()?;
-            AddressUse::of(&grant.connector_id, grant.person.as_ref(), family.created_us)
+            AddressUse::of(&grant.connector_id, grant.person.as_ref(), family.created())
         });
         accounts.chain(sessions).chain(grants).filter(|used| !used.email.is_empty())
     }
@@ -71,7 +71,7 @@ impl State {
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| UserName::are_same(used.email, email)).collect();
         // The number of accounts is limited, so verified and recent uses come first.
-        uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
+        uses.sort_by_key(|used| Reverse((used.is_verified, used.seen)));
 
         let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
         let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
@@ -131,12 +131,7 @@ impl State {
             let mut account = self.account_or_new(used.account);
             let is_missing = account.addresses.iter().all(|address| address.email != used.email);
             if is_missing && account.addresses.len() < limits::ACCOUNT_ADDRESSES_MAX {
-                add_address(
-                    &mut account,
-                    used.email,
-                    used.is_verified,
-                    LogTime::from_micros(used.seen_us),
-                );
+                add_address(&mut account, used.email, used.is_verified, used.seen);
                 self.identity.sign_ins.accounts.set(account);
             }
         }
@@ -147,7 +142,7 @@ impl State {
             note_first_uses(&mut account);
             // Level 4 does not record the last login for a cluster. The time of the last ID token
             // for a cluster stands in for it.
-            account.cluster_login_us = account.cluster_token_us;
+            account.set_cluster_login(account.cluster_token());
             self.identity.sign_ins.accounts.set(account);
         }
 

@@ -61,16 +61,16 @@ impl State {
 
         let management = &mut self.management;
         let mut user = management.users.get_or_new(&user_of(grant));
-        user.seen_us = self.time.as_micros();
+        user.set_seen(self.time);
         if has_trusted_groups {
             let groups = sorted_distinct(&person.groups);
-            let were_groups_known = user.groups_seen_us > 0;
+            let were_groups_known = user.groups_seen().is_some();
             if were_groups_known && user.groups != groups {
                 user.revision = management.next_revision(self.time);
             }
             management.reduce_groups_of_other_spellings(&user.user, &groups, self.time);
             user.groups = groups;
-            user.groups_seen_us = self.time.as_micros();
+            user.set_groups_seen(self.time);
         }
         management.users.set(user);
     }
@@ -94,7 +94,7 @@ impl State {
         person.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
         lock.spellings.extend(person.names);
         lock.spellings.truncate(limits::LOCK_SPELLINGS_MAX);
-        lock.id_tokens_ended_us = self.time.as_micros();
+        lock.set_id_tokens_ended(self.time);
         lock.revision = self.management.next_revision(self.time);
         self.management.locks.set(lock);
     }
@@ -123,7 +123,7 @@ impl State {
     fn has_new_owner(&self, name: &str, lock: &UserLock) -> bool {
         let holders = self.holders_of(UserName::without_prefix(name));
         holders.iter().any(|holder| {
-            holder.address.seen_us > lock.locked_us
+            holder.address.seen() > lock.locked()
                 && !lock.accounts.contains(&AccountRef::of_row(holder.account).to_id())
         })
     }
@@ -169,7 +169,7 @@ pub(crate) fn lock(
     }
     if locks_cover_accounts {
         lock.folds_case = true;
-        lock.id_tokens_ended_us = state.time.as_micros();
+        lock.set_id_tokens_ended(state.time);
     }
     lock.accounts = person.accounts;
     lock.spellings = person.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
@@ -207,11 +207,6 @@ fn spellings_to_keep(lock: &UserLock) -> impl Iterator<Item = &String> {
 /// Records the event of a new lock, and returns the lock without storing it.
 fn start_lock(state: &mut State, user: String, caller: &Principal) -> UserLock {
     state.record_change(FleetEventKind::UserLocked, &user, caller);
-    UserLock {
-        user,
-        locked_by: caller.name().to_owned(),
-        locked_us: state.time.as_micros(),
-        id_tokens_until_us: state.id_token_expiry(state.time).as_micros(),
-        ..UserLock::default()
-    }
+    let lock = UserLock { user, locked_by: caller.name().to_owned(), ..UserLock::default() };
+    lock.with_locked(state.time).with_id_tokens_until(state.id_token_expiry(state.time))
 }

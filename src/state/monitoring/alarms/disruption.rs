@@ -83,11 +83,11 @@ impl Monitoring {
 
     fn observe_absent_majority(&mut self, scope: &Scope, share: Share) {
         let Some(majority) = self.absent_majority(scope) else {
-            self.absent_majorities.push(AbsentMajority {
+            let majority = AbsentMajority {
                 region: scope.region().map(str::to_owned),
-                since_us: self.now().as_micros(),
-                is_announced: false,
-            });
+                ..AbsentMajority::default()
+            };
+            self.absent_majorities.push(majority.with_since(self.now()));
             return;
         };
         if majority.is_announced || self.is_covered_by_fleet(scope) {
@@ -184,7 +184,11 @@ impl Monitoring {
                 && let Some(majority) = self.absent_majority(&scope)
                 && was_absent_at(cluster, majority.since())
             {
-                return Some(format!("absent-{}-{}", scope.subject(), majority.since_us));
+                return Some(format!(
+                    "absent-{}-{}",
+                    scope.subject(),
+                    majority.since().as_micros()
+                ));
             }
 
             let Some(disruption) = self.disruption(&scope) else { continue };

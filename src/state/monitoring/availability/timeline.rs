@@ -157,7 +157,7 @@ impl Timeline {
     pub(crate) fn end(&mut self, at: LogTime) {
         let Some(mut period) = self.periods.pop_if(|period| period.end().is_none()) else { return };
         if period.start() < at {
-            period.end_us = at.as_micros();
+            period.set_end(at);
             self.periods.push(period);
         }
     }
@@ -174,7 +174,7 @@ impl Timeline {
         }
 
         if let Some(last) = self.periods.last() {
-            period.start_us = period.start_us.max(last.start_us).max(last.end_us);
+            period.set_start(period.start().max(last.end().unwrap_or(last.start())));
         }
         self.end(period.start());
         self.periods.push(period);
@@ -201,11 +201,11 @@ impl Timeline {
             // The heartbeat that ended the absence may be that first one, which has arrived a bit later.
             let has_returned = period.end().is_some_and(|end| end <= due + interval);
             if has_returned {
-                self.periods.push(Downtime { end_us: period.end_us, ..excused });
+                self.periods.push(excused.with_end(period.end()));
             } else {
-                let end_us = due.min(now).as_micros();
-                self.periods.push(Downtime { end_us, ..excused });
-                self.periods.push(Downtime { start_us: end_us, ..period });
+                let end = due.min(now);
+                self.periods.push(excused.with_end(end));
+                self.periods.push(period.with_start(end));
             }
         }
         self.enforce_limit();
@@ -223,5 +223,6 @@ fn is_absence_in(period: &Downtime, outage: Outage) -> bool {
 }
 
 pub(crate) fn excused_period(cause: DowntimeCause, start: LogTime) -> Downtime {
-    Downtime { start_us: start.as_micros(), cause: cause.into(), ..Downtime::default() }
+    let downtime = Downtime { cause: cause.into(), ..Downtime::default() };
+    downtime.with_start(start)
 }

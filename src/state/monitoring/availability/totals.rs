@@ -58,11 +58,12 @@ impl Totals {
             let share = (u128::from(total) * overlap.as_micros()).div_ceil(length.as_micros());
             u64::try_from(share).unwrap_or(total)
         };
+        let share_of = |total: Duration| Duration::from_micros(share(total.to_micros()));
         Totals {
-            down: Duration::from_micros(share(day.down_us)),
-            absent: Duration::from_micros(share(day.silent_us)),
-            excused: Duration::from_micros(share(day.excused_us)),
-            planned: Duration::from_micros(share(day.planned_us)),
+            down: share_of(day.down()),
+            absent: share_of(day.silent()),
+            excused: share_of(day.excused()),
+            planned: share_of(day.planned()),
             downtimes: u32::try_from(share(day.downtimes.into())).unwrap_or(day.downtimes),
         }
     }
@@ -118,11 +119,11 @@ impl Timeline {
             let end = start.next_midnight().min(last_end);
             let totals = Totals::of_downtime(&merged, &(start..end));
             let mut day = self.take_day(start);
-            day.end_us = end.as_micros();
-            day.down_us += totals.down.to_micros();
-            day.silent_us += totals.absent.to_micros();
-            day.excused_us += totals.excused.to_micros();
-            day.planned_us += totals.planned.to_micros();
+            day.set_end(end);
+            day.set_down(day.down() + totals.down);
+            day.set_silent(day.silent() + totals.absent);
+            day.set_excused(day.excused() + totals.excused);
+            day.set_planned(day.planned() + totals.planned);
 
             if totals.downtimes > 0 && is_complete {
                 if is_counted {
@@ -145,7 +146,7 @@ impl Timeline {
     /// Removes and returns the totals of the day of `start`, or returns new ones.
     fn take_day(&mut self, start: LogTime) -> DayTotals {
         let same_day = self.days.pop_if(|day| day.start().next_midnight() == start.next_midnight());
-        same_day.unwrap_or(DayTotals { start_us: start.as_micros(), ..DayTotals::default() })
+        same_day.unwrap_or(DayTotals::default().with_start(start))
     }
 }
 

@@ -48,12 +48,8 @@ pub(crate) fn failures(
             Some(known) if !mutant!(FailureTolerated) => known.tolerated().saturating_sub(elapsed),
             Some(_) | None => before.period().times(TOLERATED_PERIODS),
         };
-        Some(FailedCondition {
-            kind: kind.into(),
-            detail,
-            tolerated_us: tolerated.to_micros(),
-            is_unannounced: false,
-        })
+        let failure = FailedCondition { kind: kind.into(), detail, ..FailedCondition::default() };
+        Some(failure.with_tolerated(tolerated))
     };
     conditions.into_iter().filter_map(failure).collect()
 }

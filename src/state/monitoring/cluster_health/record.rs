@@ -104,11 +104,11 @@ pub enum MaintenanceAbsence {
 }
 
 impl MaintenanceAbsence {
-    fn load(ended_us: Option<u64>) -> MaintenanceAbsence {
-        match ended_us {
+    fn load(ended: Option<LogTime>) -> MaintenanceAbsence {
+        match ended {
             None => MaintenanceAbsence::None,
-            Some(0) => MaintenanceAbsence::Running,
-            Some(time) => MaintenanceAbsence::Ended(LogTime::from_micros(time)),
+            Some(LogTime::NEVER) => MaintenanceAbsence::Running,
+            Some(time) => MaintenanceAbsence::Ended(time),
         }
     }
 
@@ -335,9 +335,9 @@ impl ClusterHealth {
             agent_seen: record.agent_seen(),
             timeline: Timeline::load(record),
             alarm: record.alarm.as_ref().map(Alarm::load),
-            alarm_ended: LogTime::from_micros(record.alarm_ended_us),
+            alarm_ended: record.alarm_ended(),
             has_ignored_report: record.has_ignored_report,
-            maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended_us),
+            maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended()),
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {

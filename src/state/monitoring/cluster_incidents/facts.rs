@@ -17,7 +17,7 @@ use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss
 use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::{Monitoring, cluster_event};
-use crate::time::{DurationExt as _, LogTime};
+use crate::time::LogTime;
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now.
@@ -184,17 +184,17 @@ impl Monitoring {
         let last_seen =
             if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
         let last_seen = last_seen.max(cluster.created_at);
-        FleetEvent {
+        let event = FleetEvent {
             last_problem: last_problem.unwrap_or_default().to_owned(),
             previous: old.name().to_owned(),
             current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
             reason: reason.to_owned(),
             cause: cause.kind.into(),
             missed: self.absence_since(cluster, last_seen).missed(self.now()),
-            duration_us: (self.now() - last_seen).to_micros(),
             unreachable: unreachable.collect::<Vec<_>>().join(", "),
             ..event
-        }
+        };
+        event.with_duration(self.now() - last_seen)
     }
 
     /// The type and severity of the cluster's problem for this kind of incident, if it has one.

@@ -6,15 +6,14 @@
 use muster_log::{FleetEvent, FleetEventKind as Kind, Incident, IncidentKind, Severity};
 use muster_types::component::Component;
 
+use super::facts::take;
 use crate::fleet::Cluster;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
 use crate::level::Feature;
 use crate::monitoring::alarms::alarm::{Alarm, Trouble};
 use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::cluster_incidents::facts::take;
 use crate::monitoring::{Monitoring, cluster_event};
-use crate::time::DurationExt as _;
 
 const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
 
@@ -97,7 +96,7 @@ impl Monitoring {
             "DOWN".clone_into(&mut event.current);
         }
         if self.has(Feature::ElapsedDowntime) {
-            event.time_us = self.now().as_micros();
+            event.set_time(self.now());
         }
         event.set_severity(alarm.severity(cluster.tier()));
         event
@@ -161,10 +160,10 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
 fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
     let last_seen = incident.last_seen().unwrap_or(incident.opened());
     let recovered = incident.calm_since().unwrap_or(last_seen);
-    FleetEvent {
+    let event = FleetEvent {
         previous: incident.problem().current.clone(),
         current: cluster.health.status.name().to_owned(),
-        duration_us: (recovered - last_seen).to_micros(),
         ..cluster_event(Kind::ClusterRecovered, &incident.subject, cluster)
-    }
+    };
+    event.with_duration(recovered - last_seen)
 }

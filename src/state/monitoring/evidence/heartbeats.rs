@@ -388,13 +388,17 @@ impl Fleet {
 
         // Webhooks also get the recovery of a cluster that was muted after their notification.
         let severity = if change.notified { Severity::Info } else { Severity::None };
-        Some(FleetEvent {
+        let event = FleetEvent {
             previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
             current: new.name().to_owned(),
             severity: severity.into(),
-            duration_us: if self.monitoring.has_incidents { change.absence.to_micros() } else { 0 },
             ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
-        })
+        };
+        Some(event.with_duration(if self.monitoring.has_incidents {
+            change.absence
+        } else {
+            Duration::ZERO
+        }))
     }
 
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can

@@ -115,12 +115,14 @@ impl Monitoring {
         let due = (last_report + self.interval(cluster)).min(now);
         let cause = self.cause(cluster, now);
         let is_planned = self.maintenance_end(cluster, now).is_some();
-        let period = |start: LogTime, is_planned| Downtime {
-            start_us: start.as_micros(),
-            end_us: 0,
-            is_planned,
-            cause: cause.kind.into(),
-            problem: cause.problem.clone(),
+        let period = |start: LogTime, is_planned| {
+            Downtime {
+                is_planned,
+                cause: cause.kind.into(),
+                problem: cause.problem.clone(),
+                ..Downtime::default()
+            }
+            .with_start(start)
         };
 
         match liveness {

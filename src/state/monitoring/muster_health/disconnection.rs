@@ -47,10 +47,8 @@ impl Monitoring {
     pub(crate) fn update_disconnected_regions(&mut self, now: LogTime) {
         let regions = disconnected(&self.members).into_iter().map(|region| {
             let known = self.disconnected_regions.iter().find(|old| old.region == region);
-            known.cloned().unwrap_or_else(|| Disruption {
-                region: region.to_owned(),
-                since_us: now.as_micros(),
-                ..Disruption::default()
+            known.cloned().unwrap_or_else(|| {
+                Disruption { region: region.to_owned(), ..Disruption::default() }.with_since(now)
             })
         });
         self.disconnected_regions = regions.collect();

@@ -103,12 +103,12 @@ impl Fleet {
 }
 
 fn own_downtime(start: LogTime, problem: &str) -> Downtime {
-    Downtime {
-        start_us: start.as_micros(),
+    let downtime = Downtime {
         cause: DowntimeCause::Problem.into(),
         problem: problem.to_owned(),
         ..Downtime::default()
-    }
+    };
+    downtime.with_start(start)
 }
 
 pub(crate) fn to_record(timeline: &Timeline) -> log::Timeline {

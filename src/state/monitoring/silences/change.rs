@@ -184,8 +184,7 @@ fn checked_window(new: &Silence, state: &State) -> Result<(Silence, Selector), R
     if let Some(stored) = stored
         && ends_occurrence(&stored.window, new)
     {
-        let ended =
-            Silence { start_us: now.as_micros(), end_us: now.as_micros(), ..stored.window.clone() };
+        let ended = stored.window.clone().with_start(now).with_end(now);
         return Ok((ended, stored.selector.clone()));
     }
 
@@ -205,7 +204,7 @@ fn checked_window(new: &Silence, state: &State) -> Result<(Silence, Selector), R
     } else {
         now
     };
-    Ok((Silence { start_us: start.as_micros(), ..new.clone() }, selector))
+    Ok((new.clone().with_start(start), selector))
 }
 
 /// An occurrence ends when it is replaced by one without any length.

@@ -17,7 +17,7 @@ impl Monitoring {
         cluster: &Cluster,
         attributes: &mut Attributes,
     ) {
-        if command.maintenance_until_us.is_none() && command.muted.is_none() {
+        if command.maintenance_until().is_none() && command.muted.is_none() {
             return;
         }
         if !self.has(Feature::IndependentSilences) {
@@ -26,17 +26,14 @@ impl Monitoring {
         }
 
         let now = self.now();
-        let new = Silence {
-            author: author.to_owned(),
-            start_us: now.as_micros(),
-            is_immediate: true,
-            ..Silence::default()
-        };
-        match command.maintenance_until_us {
-            Some(end_us) if end_us > now.as_micros() => {
+        let new = Silence { author: author.to_owned(), is_immediate: true, ..Silence::default() }
+            .with_start(now);
+        match command.maintenance_until() {
+            Some(end) if end > now => {
                 let name = command.maintenance_name.clone();
                 let reason = command.maintenance_reason.clone();
-                attributes.store_silence(Silence { name, end_us, reason, ..new.clone() }, now);
+                attributes
+                    .store_silence(Silence { name, reason, ..new.clone() }.with_end(end), now);
             }
             Some(_) => {
                 let running = attributes.silences.iter().filter(|it| it.is_running(now));
@@ -50,11 +47,11 @@ impl Monitoring {
         match command.muted {
             Some(true) => {
                 let mute = Silence {
-                    end_us: command.muted_until_us,
                     reason: command.mute_reason.clone(),
                     is_without_maintenance: true,
                     ..new
-                };
+                }
+                .with_end(command.muted_until());
                 attributes.store_silence(mute, now);
             }
             Some(false) => attributes.silences.retain(|it| !it.is_mute()),

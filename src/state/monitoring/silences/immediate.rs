@@ -12,7 +12,6 @@ use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
-use crate::time::DurationExt as _;
 use crate::{LogTime, limits};
 
 /// Whether the silence can be the caller's. Silences from before feature level 9 have no author.
@@ -34,7 +33,7 @@ impl Attributes {
     pub(super) fn store_silence(&mut self, mut new: Silence, now: LogTime) {
         if let Some(old) = self.silences.iter_mut().find(|it| it.has_name_of(&new)) {
             if old.is_running(now) {
-                new.start_us = old.start_us;
+                new.set_start(old.start());
             }
             *old = new;
             return;
@@ -213,12 +212,12 @@ impl Fleet {
             self.monitoring.record_event(FleetEvent { previous: ids_text(ids), ..end });
         }
         for ((name, end, reason), ids) in started {
-            self.monitoring.record_event(FleetEvent {
+            let event = FleetEvent {
                 current: ids_text(ids),
                 reason: reason.clone(),
-                duration_us: (end - now).to_micros(),
                 ..silence_event(FleetEventKind::MaintenanceStarted, name, principal)
-            });
+            };
+            self.monitoring.record_event(event.with_duration(end - now));
         }
     }
 }

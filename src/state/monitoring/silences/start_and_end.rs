@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use muster_log::{FleetEvent, FleetEventKind, NextOccurrence, Silence};
 
+use super::immediate::silence_event;
+use super::windows::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::fleet::Fleet;
 use crate::level::Feature;
 use crate::monitoring::attributes::Attributes;
-use crate::monitoring::silences::immediate::silence_event;
-use crate::monitoring::silences::windows::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::selector::Selector;
-use crate::time::{DurationExt as _, LogTime};
+use crate::time::LogTime;
 
 /// If a start is recorded with less delay than this, its event states the whole duration.
 const PUNCTUAL_DELAY_MAX: Duration = Duration::from_mins(1);
@@ -59,9 +59,11 @@ impl Fleet {
             let Some(old) = self.monitoring.maintenance.get(&next.name) else { continue };
             let window = &old.window;
             let is_over = !window.schedule.is_empty() && window.end() <= now;
-            if is_over && window.start_us == next.previous_start_us {
-                let end_us = next.start_us.saturating_add(window.duration_us);
-                let new = Silence { start_us: next.start_us, end_us, ..window.clone() };
+            if is_over && window.start() == next.previous_start() {
+                let new = window
+                    .clone()
+                    .with_start(next.start())
+                    .with_end(next.start() + window.duration());
                 let new = (new, old.selector.clone());
                 self.replace_window(&next.name, Some(new), "", now);
             }
@@ -116,7 +118,7 @@ impl Fleet {
                 && continues(extended, &window, now)
                 && self.monitoring.has(Feature::ExactDowntimes)
             {
-                window.start_us = extended.start_us;
+                window.set_start(extended.start());
             }
             self.monitoring.maintenance.insert(window, selector);
         }
@@ -149,13 +151,14 @@ impl Fleet {
 
         if let Some(window) = started {
             let is_punctual = now - window.start() < PUNCTUAL_DELAY_MAX;
-            self.monitoring.record_event(FleetEvent {
+            let event = FleetEvent {
                 current: clusters_text(window),
                 reason: window.reason.clone(),
-                duration_us: (window.end() - if is_punctual { window.start() } else { now })
-                    .to_micros(),
                 ..event(FleetEventKind::MaintenanceStarted)
-            });
+            };
+            self.monitoring.record_event(
+                event.with_duration(window.end() - if is_punctual { window.start() } else { now }),
+            );
         }
     }
 

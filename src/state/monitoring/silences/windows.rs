@@ -172,7 +172,7 @@ pub(crate) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(
 /// Whether the window has a field that requires [`Feature::Incidents`].
 pub fn is_extended(window: &Silence) -> bool {
     window.is_waiting
-        || window.duration_us > 0
+        || !window.duration().is_zero()
         || !(window.schedule.is_empty() && window.time_zone.is_empty())
         || !window.clusters.is_empty()
 }
@@ -216,10 +216,10 @@ fn check_extensions(window: &Silence, state: &State) -> Result<(), Rejection> {
 
     limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
     limits::check_text("time zone", &window.time_zone, SCHEDULE_BYTES_MAX)?;
-    if window.is_waiting && window.start_us >= window.end_us {
+    if window.is_waiting && window.start() >= window.end() {
         return Err(invalid("end", "it must be after the start"));
     }
-    if window.schedule.is_empty() != (window.duration_us == 0) {
+    if window.schedule.is_empty() != window.duration().is_zero() {
         return Err(invalid("duration", "it must be given if and only if there is a schedule"));
     }
 
@@ -277,9 +277,8 @@ impl ReplicatedCommand for StartMaintenance {
         versions::check("silence", stored.map(|it| &it.window), &self.if_version)?;
         let selector = check_window(window, state, now)?;
 
-        let start_us =
-            if window.is_waiting { window.start_us.max(now.as_micros()) } else { now.as_micros() };
-        let new = (Silence { start_us, ..window.clone() }, selector);
+        let start = if window.is_waiting { window.start().max(now) } else { now };
+        let new = (window.clone().with_start(start), selector);
         state.fleet.replace_window(&window.name, Some(new), caller.name(), now);
         Ok(DONE)
     }
@@ -319,8 +318,7 @@ impl ReplicatedCommand for EndMaintenance {
         }
 
         let now = state.time;
-        let ended_window =
-            Silence { start_us: now.as_micros(), end_us: now.as_micros(), ..old.window.clone() };
+        let ended_window = old.window.clone().with_start(now).with_end(now);
         let new = recurs.then(|| (ended_window, old.selector.clone()));
         state.fleet.replace_window(&self.name, new, caller.name(), now);
         Ok(DONE)

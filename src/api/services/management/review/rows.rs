@@ -302,7 +302,7 @@ impl<'a> ClusterAccess<'a> {
         // A role that a person has given outlasts the policies.
         if bound.is_by_agent {
             let ends: Option<Vec<Timestamp>> =
-                granting.iter().map(|it| it.definition.end().to_proto()).collect();
+                granting.iter().map(|it| it.definition.end()?.to_proto()).collect();
             row.ends_at = ends.into_iter().flatten().max_by_key(|end| end.seconds);
         }
 

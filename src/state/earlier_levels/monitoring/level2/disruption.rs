@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity};
 
@@ -82,11 +83,8 @@ impl Monitoring {
         let mut disruptions = self.disruptions.by_region.as_ref().clone();
         for (region, counts) in &regions {
             if counts.is_disrupted() && !self.disruptions.is_disrupted(region) {
-                let started = Disruption {
-                    region: (*region).to_owned(),
-                    since_us: now.as_micros(),
-                    ..Disruption::default()
-                };
+                let started = Disruption { region: (*region).to_owned(), ..Disruption::default() }
+                    .with_since(now);
                 disruptions.insert((*region).to_owned(), started);
                 events.push(region_event(FleetEventKind::RegionDisrupted, region, counts.problems));
             }
@@ -97,20 +95,17 @@ impl Monitoring {
         for (region, disruption) in &mut disruptions {
             let counts = regions.get(region.as_str()).copied().unwrap_or_default();
             if !counts.is_recovered() {
-                disruption.recovering_since_us = 0;
-            } else if disruption.recovering_since_us == 0 {
-                disruption.recovering_since_us = now.as_micros();
-            } else if now >= disruption.recovering_since() + recovery {
-                ended.push((region.clone(), counts.problems, disruption.since_us));
+                disruption.set_recovering_since(None);
+            } else if disruption.recovering_since().is_none() {
+                disruption.set_recovering_since(now);
+            } else if disruption.recovering_since().is_some_and(|since| now >= since + recovery) {
+                ended.push((region.clone(), counts.problems, disruption.since()));
             }
         }
-        for (region, problems, since_us) in &ended {
+        for (region, problems, since) in &ended {
             disruptions.remove(region);
             let event = region_event(FleetEventKind::RegionRecovered, region, *problems);
-            events.push(FleetEvent {
-                duration_us: now.as_micros().saturating_sub(*since_us),
-                ..event
-            });
+            events.push(event.with_duration(now - *since));
         }
 
         if disruptions != *self.disruptions.by_region {
@@ -141,12 +136,11 @@ impl Monitoring {
                 FleetEventKind::FleetRecovered
             };
             let problems = regions.values().map(|it| it.problems).sum();
-            let since = self.disruptions.fleet.as_micros();
-            let duration_us = if is_disrupted { 0 } else { now.as_micros().saturating_sub(since) };
+            let duration = if is_disrupted { Duration::ZERO } else { now - self.disruptions.fleet };
             if regions.len() <= 1 {
                 events.clear();
             }
-            events.push(FleetEvent { duration_us, ..region_event(kind, "", problems) });
+            events.push(region_event(kind, "", problems).with_duration(duration));
             self.disruptions.fleet = if is_disrupted { now } else { LogTime::NEVER };
         }
 

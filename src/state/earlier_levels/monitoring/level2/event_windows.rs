@@ -39,11 +39,11 @@ impl EventWindows {
         let mut new = EventLimit {
             kind: event.kind,
             region: event.region.clone(),
-            start_us: event.time_us,
             notified: event.severity() != Severity::None,
             ..EventLimit::default()
-        };
-        self.end_window(log, &window_key(&new), event.time_us, event.index);
+        }
+        .with_start(event.time());
+        self.end_window(log, &window_key(&new), event.time(), event.index);
         if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&window_key(&new)) {
             // Clusters can report any number of regions, so further regions share one window.
             new.region = String::new();
@@ -63,26 +63,26 @@ impl EventWindows {
     pub(crate) fn end_windows(&mut self, log: &mut EventLog, now: LogTime, index: u64) {
         let keys: Vec<_> = self.windows.keys().cloned().collect();
         for key in keys {
-            self.end_window(log, &key, now.as_micros(), index);
+            self.end_window(log, &key, now, index);
         }
     }
 
-    fn end_window(&mut self, log: &mut EventLog, key: &WindowKey, now_us: u64, index: u64) {
-        let end = |window: &EventLimit| (window.start() + WINDOW).as_micros();
-        if self.windows.get(key).is_none_or(|window| now_us < end(window)) {
+    fn end_window(&mut self, log: &mut EventLog, key: &WindowKey, now: LogTime, index: u64) {
+        let end = |window: &EventLimit| window.start() + WINDOW;
+        if self.windows.get(key).is_none_or(|window| now < end(window)) {
             return;
         }
         let Some(window) = self.windows.remove(key) else { return };
         if window.omitted > 0 {
-            log.push(FleetEvent {
-                time_us: now_us,
+            let event = FleetEvent {
                 index,
                 kind: window.kind,
                 region: window.region,
                 count: window.omitted,
                 severity: window.severity,
                 ..FleetEvent::default()
-            });
+            };
+            log.push(event.with_time(now));
         }
     }
 

@@ -7,7 +7,6 @@ use crate::fleet::Fleet;
 use crate::monitoring::Monitoring;
 use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
 use crate::monitoring::muster_health::group::{license_notices, member_event, quota_event};
-use crate::time::DurationExt as _;
 
 impl State {
     pub(crate) fn evaluate_group_at_level_2(&mut self) {
@@ -58,10 +57,10 @@ impl Monitoring {
         let before = self.disconnected_regions.clone();
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
-            self.record_event(FleetEvent {
-                duration_us: (self.now() - old.since()).to_micros(),
-                ..region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
-            });
+            self.record_event(
+                region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
+                    .with_duration(self.now() - old.since()),
+            );
         }
         for region in regions.iter().filter(|it| !before.iter().any(|old| old.region == **it)) {
             let kind = FleetEventKind::RegionDisconnected;

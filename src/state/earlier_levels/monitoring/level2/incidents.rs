@@ -75,7 +75,7 @@ impl State {
 fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
     let update = IncidentUpdate {
         change: IncidentChange::Opened.into(),
-        event: Some(FleetEvent { time_us: since.as_micros(), ..event }),
+        event: Some(event.with_time(since)),
         ..IncidentUpdate::default()
     };
     Incident { updates: vec![update], ..incident }

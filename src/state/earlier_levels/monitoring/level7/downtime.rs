@@ -77,7 +77,7 @@ impl ClusterHealth {
         let mut start = due.min(now);
         if let Some(last) = downtimes.periods.last_mut() {
             if last.end().is_none() {
-                last.end_us = now.as_micros();
+                last.set_end(now);
             }
             start = start.max(last.end().unwrap_or(now));
         }
@@ -85,12 +85,15 @@ impl ClusterHealth {
             return;
         }
 
-        let period = |start: LogTime, end: LogTime, is_planned| Downtime {
-            start_us: start.as_micros(),
-            end_us: end.as_micros(),
-            is_planned,
-            cause: cause.kind.into(),
-            problem: cause.problem.clone(),
+        let period = |start: LogTime, end: LogTime, is_planned| {
+            Downtime {
+                is_planned,
+                cause: cause.kind.into(),
+                problem: cause.problem.clone(),
+                ..Downtime::default()
+            }
+            .with_start(start)
+            .with_end(end)
         };
         // The time before the start of the maintenance stays unplanned.
         if is_planned && start < planned_since && planned_since <= now {
@@ -105,7 +108,7 @@ impl ClusterHealth {
 /// whether the remainder still counts as a downtime.
 fn shorten(period: &mut Downtime, outage: Outage, interval: Duration, now: LogTime) -> bool {
     let due = period.start() + interval.times((outage.end - period.start()).started(interval));
-    period.start_us = due.min(now).as_micros();
+    period.set_start(due.min(now));
 
     // With a single missing heartbeat, the cluster would only have been LATE.
     period.end().is_none_or(|end| end > due + interval)

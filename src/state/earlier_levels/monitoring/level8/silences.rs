@@ -11,7 +11,6 @@ use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::silences::immediate::{ids_text, silence_event};
-use crate::time::DurationExt as _;
 
 impl Monitoring {
     pub(crate) fn apply_silence_fields_at_level_8(
@@ -20,7 +19,7 @@ impl Monitoring {
         attributes: &mut Attributes,
     ) {
         let now = self.now();
-        if let Some(until) = command.maintenance_until_us.map(LogTime::from_micros) {
+        if let Some(until) = command.maintenance_until() {
             // An extension keeps the original start.
             if until <= now {
                 attributes.maintenance_since = LogTime::NEVER;
@@ -59,23 +58,23 @@ impl Attributes {
     pub(crate) fn silences_at_level_8(&self, now: LogTime) -> Vec<Silence> {
         let mut silences = Vec::new();
         if self.maintenance_until > now || self.unfinished_maintenance().is_some() {
-            silences.push(Silence {
+            let silence = Silence {
                 name: self.maintenance_name.clone(),
-                start_us: self.maintenance_since.as_micros(),
-                end_us: self.maintenance_until.as_micros(),
                 reason: self.maintenance_reason.clone(),
                 is_immediate: true,
                 ..Silence::default()
-            });
+            };
+            silences
+                .push(silence.with_start(self.maintenance_since).with_end(self.maintenance_until));
         }
         if self.muted {
-            silences.push(Silence {
-                end_us: self.muted_until.as_micros(),
+            let silence = Silence {
                 reason: self.mute_reason.clone(),
                 is_without_maintenance: true,
                 is_immediate: true,
                 ..Silence::default()
-            });
+            };
+            silences.push(silence.with_end(self.muted_until));
         }
         silences
     }
@@ -132,12 +131,13 @@ impl Fleet {
         if !started.is_empty()
             && let Some((_, new)) = changed.first()
         {
-            self.monitoring.record_event(FleetEvent {
+            let event = FleetEvent {
                 current: ids_text(started),
                 reason: new.maintenance_reason.clone(),
-                duration_us: (new.maintenance_until - self.monitoring.now()).to_micros(),
                 ..event(FleetEventKind::MaintenanceStarted, &new.maintenance_name)
-            });
+            };
+            self.monitoring
+                .record_event(event.with_duration(new.maintenance_until - self.monitoring.now()));
         }
     }
 
