@@ -95,16 +95,20 @@ fn audited<C: ReplicatedCommand>(
     if C::IS_PERIODIC && is_internal {
         return None;
     }
-    let mut resource = command.audited_resource(state)?;
-    if state.has(Feature::AttributedAudit)
-        && let Some(change) = command.audited_change(state)
-    {
-        // A long resource must not cut off the change.
-        let room = limits::AUDIT_RESOURCE_BYTES_MAX - 2;
-        let resource_max = room.saturating_sub(change.len()).max(room / 2);
-        resource = format!("{}: {change}", sanitized(&resource, resource_max));
-    }
+    let resource = with_change(command.audited_resource(state)?, command, state);
     Some(AuditedCommand { name, resource, user: command.audited_user(state) })
+}
+
+fn with_change(resource: String, command: &impl ReplicatedCommand, state: &State) -> String {
+    if !state.has(Feature::AttributedAudit) {
+        return resource;
+    }
+    let Some(change) = command.audited_change(state) else { return resource };
+
+    // A long resource must not cut off the change.
+    let room = limits::AUDIT_RESOURCE_BYTES_MAX - 2;
+    let resource_max = room.saturating_sub(change.len()).max(room / 2);
+    format!("{}: {change}", sanitized(&resource, resource_max))
 }
 
 fn policy<C: ReplicatedCommand>(
@@ -143,6 +147,9 @@ macro_rules! commands {
         }
 
         pub(super) fn check_names(kind: &Kind, state: &State) -> Result<(), Rejection> {
+            if !state.has(Feature::VisibleNames) {
+                return Ok(());
+            }
             match kind { $(Kind::$name(it) => it.check_names(state),)* }
         }
 

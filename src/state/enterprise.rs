@@ -10,15 +10,15 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use crate::access::AccessRule;
-use crate::access::AccessRule::PermissionIfAuthOn;
+use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::license::StoredLicense;
+use crate::fleet::heartbeats::{check_heartbeat, record_heartbeat};
+use crate::license::{self, StoredLicense};
 use crate::quarantine::Quarantine;
-use crate::secret::Digest;
+use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{State, fleet, license, limits, rejection, secret};
+use crate::{State, fleet, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct Enterprise {
@@ -128,20 +128,20 @@ impl ReplicatedCommand for ActivateEnterprise {
         let heartbeat = heartbeat
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "beat"))?;
         let heartbeat = state.own_heartbeat(heartbeat.clone());
-        let State { fleet, licensing, enterprise, quarantine, time, .. } = state;
+
         limits::check_text("license_server", &self.license_server, limits::TEXT_BYTES_MAX)?;
         let secret = secret::read("secret_digest", &heartbeat.secret_digest)?;
-        if !fleet.accepts_secret(&heartbeat.id, &secret, *time) {
-            return Err(credentials_invalid(quarantine, &heartbeat.id));
+        if !state.fleet.accepts_secret(&heartbeat.id, &secret, state.time) {
+            return Err(credentials_invalid(&state.quarantine, &heartbeat.id));
         }
-        fleet::check_heartbeat(&heartbeat)?;
-        let license = require_license(licensing)?;
+        check_heartbeat(&heartbeat)?;
+        let license = require_license(&state.licensing)?;
 
-        fleet::record_heartbeat(fleet, licensing, *time, &heartbeat);
-        enterprise.set(LicenseRegistration {
+        record_heartbeat(state, &heartbeat);
+        state.enterprise.set(LicenseRegistration {
             license_server: self.license_server.clone(),
             id: heartbeat.id.clone(),
-            last_heartbeat: *time,
+            last_heartbeat: state.time,
             secret,
             license: Some(license),
             secret_sealed: Bytes::new(),
@@ -213,29 +213,24 @@ impl ReplicatedCommand for HeartbeatEnterprise {
             version: self.version.clone(),
             ..Beat::default()
         });
-        let State { fleet, licensing, enterprise, quarantine, time, .. } = state;
-        let current = |enterprise: &Enterprise| {
-            let state = enterprise.state(*time).into();
-            Ok(reply::Kind::EnterpriseState(EnterpriseState { state }))
-        };
-        let Some(registration) = enterprise.registration.as_mut().filter(|it| !it.is_remote())
-        else {
-            // The server was connected to another license server after this command was proposed.
-            return current(enterprise);
-        };
-        fleet::check_heartbeat(&heartbeat)?;
 
-        match fleet::record_heartbeat(fleet, licensing, *time, &heartbeat) {
+        // The server was connected to another license server after this command was proposed.
+        if registration.is_remote() {
+            return Ok(current_state(state));
+        }
+        check_heartbeat(&heartbeat)?;
+
+        let mut registration = registration.clone();
+        match record_heartbeat(state, &heartbeat) {
             BeatOutcome::Recorded => {
-                let registration = Arc::make_mut(registration);
-                registration.license = licensing.record().map(Arc::clone);
-                registration.last_heartbeat = *time;
+                registration.license = state.licensing.record().map(Arc::clone);
+                registration.last_heartbeat = state.time;
             }
-            BeatOutcome::IdOrSecretInvalid if quarantine.is_active() => {
-                return Err(credentials_invalid(quarantine, &heartbeat.id));
+            BeatOutcome::IdOrSecretInvalid if state.quarantine.is_active() => {
+                return Err(credentials_invalid(&state.quarantine, &heartbeat.id));
             }
             BeatOutcome::IdOrSecretInvalid if matches!(caller, Principal::Internal(_)) => (),
-            BeatOutcome::IdOrSecretInvalid => Arc::make_mut(registration).license = None,
+            BeatOutcome::IdOrSecretInvalid => registration.license = None,
             BeatOutcome::LicenseAbsent => {
                 return Err(rejection::new(RejectionKind::LicenseAbsent));
             }
@@ -243,12 +238,18 @@ impl ReplicatedCommand for HeartbeatEnterprise {
                 return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "beat"));
             }
         }
-        current(enterprise)
+        state.enterprise.set(registration);
+        Ok(current_state(state))
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.registration_changed(after)
     }
+}
+
+fn current_state(state: &State) -> reply::Kind {
+    let state = state.enterprise.state(state.time).into();
+    reply::Kind::EnterpriseState(EnterpriseState { state })
 }
 
 /// Applies the license and the server's registration from the environment. Idempotent: each replica

@@ -5,6 +5,7 @@
 
 use muster_log::{Rejection, RejectionKind};
 
+use crate::time::LogTime;
 use crate::{State, rejection};
 
 /// The level of a group whose log has no entry that sets one.
@@ -223,5 +224,20 @@ impl State {
         }
         let level = format!("feature level {}", feature.level());
         Err(rejection::with_subject(RejectionKind::CommandIncomplete, &level))
+    }
+}
+
+/// The log entry that is being applied, or that was applied last. It tells a rule that borrows
+/// only parts of the state the time and the feature level.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AppliedEntry {
+    pub(crate) index: u64,
+    pub(crate) time: LogTime,
+    pub(crate) level: u32,
+}
+
+impl AppliedEntry {
+    pub(crate) fn has(self, feature: Feature) -> bool {
+        self.level >= feature.level()
     }
 }

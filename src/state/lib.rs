@@ -42,11 +42,10 @@ use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
-pub use muster_log::time;
 use muster_log::{AuditRecord, Command, LicenseState, Rejection, RejectionKind, Reply, reply};
 
+use self::audit::AuditLog;
 use self::audit::command_records::RecordPolicy;
-use self::audit::{AppliedEntry, AuditLog};
 use self::auth::AuthState;
 use self::auth::principal::Principal;
 use self::enterprise::Enterprise;
@@ -54,12 +53,14 @@ use self::fleet::Fleet;
 use self::idempotency::{IdempotencyCache, IdempotentRequest};
 use self::identity::IdentityState;
 use self::incidents::Incidents;
-use self::level::Feature;
+use self::level::{AppliedEntry, Feature};
 use self::license::StoredLicense;
 use self::management::Management;
 use self::notifications::Receivers;
 use self::quarantine::Quarantine;
 use self::server_info::ServerInfo;
+pub use muster_log::time;
+
 pub use self::time::LogTime;
 
 /// The replicated state. Cloning is O(1); a clone is a consistent view.
@@ -126,12 +127,7 @@ impl State {
 
         // The audit record is prepared first, because the command may revoke the caller's token.
         let event = audit::command_records::record_of(self, command);
-        let may_aggregate = event.is_some() && self.has(Feature::AggregatedRepetitions);
-        // A copy of the state shows whether the command has changed anything. It is made only if
-        // needed: while it exists, each change copies nodes of the maps, which takes most of the
-        // time.
-        let before =
-            (may_aggregate && !fleet::is_first_registration(command)).then(|| self.clone());
+        let before = if event.is_some() { self.copy_for_audit(command) } else { None };
 
         let settings = self.watched_settings();
         let outcome = self.handle(command);
@@ -154,6 +150,15 @@ impl State {
             Err(rejection) => reply::Kind::Rejected(rejection),
         };
         Reply { kind: Some(kind) }
+    }
+
+    /// A copy of the state shows whether the command has changed anything. It is made only if
+    /// needed: while it exists, each change copies nodes of the maps, which takes most of the time.
+    fn copy_for_audit(&self, command: &Command) -> Option<State> {
+        if !self.has(Feature::AggregatedRepetitions) || fleet::is_first_registration(command) {
+            return None;
+        }
+        Some(self.clone())
     }
 
     fn record_audit_event(
@@ -199,9 +204,7 @@ impl State {
         if matches!(principal, Principal::TokenOwner(_)) {
             self.auth.mark_root_used(command.caller.as_ref());
         }
-        if self.has(Feature::VisibleNames) {
-            command::check_names(kind, self)?;
-        }
+        command::check_names(kind, self)?;
 
         let Some(request) = IdempotentRequest::of(command)? else {
             let done = command::execute(kind, self, &principal)?;
@@ -240,9 +243,7 @@ impl State {
     }
 
     fn entry(&self) -> AppliedEntry {
-        let has_reserve = self.has(Feature::AttributedAudit);
-        let has_classes = self.has(Feature::AuditClasses);
-        AppliedEntry { index: self.index, time: self.time, has_reserve, has_classes }
+        AppliedEntry { index: self.index, time: self.time, level: self.level }
     }
 
     pub fn index(&self) -> u64 {

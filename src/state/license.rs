@@ -11,7 +11,6 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::fleet::OWN_ID;
-use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -72,7 +71,7 @@ impl ReplicatedCommand for ActivateLicense {
         let repairs =
             state.is_unregistered() || (state.auth.is_on() && state.licensing.record().is_some());
         state.licensing.set(license);
-        if repairs && state.has(Feature::Conditions) {
+        if repairs {
             state.repair_own_registration(caller);
         }
         state.fleet.monitoring.record_event(FleetEvent {

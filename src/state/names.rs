@@ -27,7 +27,10 @@ pub(crate) enum NoteRule {
 
 impl NoteRule {
     pub(crate) fn of(state: &State) -> NoteRule {
-        if state.has(Feature::ComposedEmoji) { NoteRule::WithinEmoji } else { NoteRule::None }
+        if !state.has(Feature::ComposedEmoji) {
+            return NoteRule::None;
+        }
+        NoteRule::WithinEmoji
     }
 
     pub(crate) fn check(self, field: &'static str, text: &str) -> Result<(), Rejection> {

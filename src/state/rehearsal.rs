@@ -26,8 +26,10 @@ impl State {
 
     /// Updates the health and the incidents of a cluster, as the leader does soon after a change.
     pub fn rehearse_evaluation(&mut self, id: &str) {
-        if self.has(Feature::Incidents) {
-            self.fleet.evaluate(id, self.time);
+        if !self.has(Feature::Incidents) {
+            return;
         }
+
+        self.fleet.evaluate(id, self.time);
     }
 }

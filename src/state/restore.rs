@@ -49,10 +49,10 @@ impl State {
 
     /// The accounts do not know the ID tokens that were issued in the lost time.
     pub(crate) fn note_lost_id_tokens(&mut self) {
-        if self.has(Feature::ClusterKeys) {
-            self.identity.cluster_keys.note_unrecorded_tokens(self.time);
-        } else if self.has(Feature::Accounts) {
-            self.identity.keys.note_unrecorded_tokens(self.time);
+        if !self.has(Feature::ClusterKeys) {
+            return self.note_lost_id_tokens_at_level_4();
         }
+
+        self.identity.cluster_keys.note_unrecorded_tokens(self.time);
     }
 }

@@ -222,7 +222,7 @@ impl State {
             Kind::Quarantine(record) => self.quarantine.load(&record),
             Kind::Strays(records) => self.quarantine.load_unknown_clusters(records)?,
             Kind::Audit(it) => self.audit.load_state(it)?,
-            Kind::AuditRecords(records) => self.audit.load_records(records)?,
+            Kind::AuditRecords(records) => self.audit.load_records(self.entry(), records)?,
             Kind::Revocations(records) => self.auth.load_subject_revocations(records)?,
             Kind::EndedTokens(records) => self.auth.load_revocation_list(records)?,
             Kind::IdentityConfig(it) => self.identity.load_config(it),

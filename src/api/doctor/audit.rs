@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::DoctorFinding;
-use muster_state::LogTime;
-use muster_state::audit::AuditLog;
+use muster_state::{LogTime, State};
 
 use super::{Facts, advice};
 
 pub(super) fn retention(Facts { state, config, now, .. }: &Facts) -> Vec<DoctorFinding> {
-    Vec::from_iter(short_retention(state.audit(), config.audit.file.is_some(), *now))
+    Vec::from_iter(short_retention(state, config.audit.file.is_some(), *now))
 }
 
-fn short_retention(audit: &AuditLog, has_file: bool, now: LogTime) -> Option<DoctorFinding> {
+fn short_retention(state: &State, has_file: bool, now: LogTime) -> Option<DoctorFinding> {
+    let audit = state.audit();
     // A log that is not full deletes only by age, such as after its limit was raised.
     if !audit.is_full() {
         return None;
@@ -23,7 +23,7 @@ fn short_retention(audit: &AuditLog, has_file: bool, now: LogTime) -> Option<Doc
     let is_early = |time: LogTime| {
         time != LogTime::NEVER && time + Duration::from_secs(retention.seconds) > now
     };
-    let deleted = audit.deletions();
+    let deleted = state.audit_deletions();
     let (what, until) = if is_early(deleted.changes_until) {
         ("administrative changes", deleted.changes_until)
     } else if is_early(deleted.records_until) && !has_file {

@@ -5,6 +5,7 @@ use muster_proto::v1::{
     AuditAnchor, AuditGaps, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
     ListAuditRequest, ListAuditResponse, audit_server,
 };
+use muster_state::State;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 use muster_views::audit::is_read;
@@ -33,8 +34,7 @@ impl audit_server::Audit for AuditService {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
         let request = request.into_inner();
-        let page =
-            self.admission.search(&call, move |search| page(search, state.audit(), &request));
+        let page = self.admission.search(&call, move |search| page(search, &state, &request));
         Ok(Response::new(page.await?))
     }
 
@@ -72,7 +72,8 @@ fn messages(audit: AuditLog, after: u64) -> impl Iterator<Item = ExportAuditResp
     })
 }
 
-fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAuditResponse {
+fn page(search: &Search, state: &State, request: &ListAuditRequest) -> ListAuditResponse {
+    let audit = state.audit();
     let size = match usize::try_from(request.page_size) {
         Ok(0) | Err(_) => PAGE_MAX,
         Ok(size) => size.min(PAGE_MAX),
@@ -93,9 +94,9 @@ fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAu
         total: u64::try_from(audit.len()).unwrap_or(u64::MAX),
         anchor: Some(anchor_message(audit.anchor())),
         gaps: Some(AuditGaps {
-            deleted_until: audit.deletions().records_until.to_proto(),
-            changes_deleted_until: audit.deletions().changes_until.to_proto(),
-            unchained_until: audit.unchained_until().to_proto(),
+            deleted_until: state.audit_deletions().records_until.to_proto(),
+            changes_deleted_until: state.audit_deletions().changes_until.to_proto(),
+            unchained_until: state.audit_unchained_until().to_proto(),
         }),
     }
 }
@@ -198,7 +199,7 @@ mod tests {
         let mut request = ListAuditRequest { page_size: 3, ..ListAuditRequest::default() };
         let mut seen = Vec::new();
         loop {
-            let response = page(&Search::default(), state.audit(), &request);
+            let response = page(&Search::default(), &state, &request);
             seen.extend(sequences(&response));
             assert_eq!(response.total, 7);
             request.page_token = response.next_page_token;
@@ -218,7 +219,7 @@ mod tests {
         let list = |change: fn(&mut ListAuditRequest)| {
             let mut request = ListAuditRequest::default();
             change(&mut request);
-            sequences(&page(&Search::default(), state.audit(), &request))
+            sequences(&page(&Search::default(), &state, &request))
         };
         assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.rpc = "delete".into()), [6, 4, 2]);

@@ -86,7 +86,7 @@ fn is_routine(record: &AuditRecord) -> bool {
 }
 
 /// Whether a method that sends no command only reads.
-pub(super) fn is_read(rpc: &str) -> bool {
+pub(crate) fn is_read(rpc: &str) -> bool {
     ["Get", "List", "Extract", "Diagnostics"].iter().any(|verb| method(rpc).starts_with(verb))
 }
 

@@ -11,7 +11,7 @@
 
 mod aggregation;
 pub mod chain;
-mod class;
+pub(crate) mod class;
 pub(super) mod command_records;
 mod records;
 mod reserve;
@@ -32,12 +32,13 @@ pub use self::aggregation::{AggregationKey, FreeSlots, host};
 use self::chain::ChainLink;
 use self::class::{RecordClass, is_read, stated_class};
 use self::command_records::RecordPolicy;
-use self::reserve::Reserve;
+use self::reserve::{Reserve, is_change};
 use crate::access::AccessRule;
 use crate::auth::AuthState;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::level::Feature;
+use crate::earlier_levels::audit::policy_of_call_at_level_6;
+use crate::level::{AppliedEntry, Feature};
 use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
@@ -54,10 +55,10 @@ pub const TOTP_WRONG: &str = "TOTP_WRONG";
 #[derive(Clone, Debug, Default)]
 pub struct AuditLog {
     /// Oldest first.
-    records: Vector<Arc<AuditRecord>>,
+    pub(crate) records: Vector<Arc<AuditRecord>>,
     /// The number of these records by principal, without zeros.
     counts: OrdMap<String, u64>,
-    anchor: ChainLink,
+    pub(crate) anchor: ChainLink,
     pub(crate) reserve: Reserve,
     retention: Retention,
     pub(crate) deleted: Deletions,
@@ -90,16 +91,6 @@ pub struct Deletions {
     pub changes_until: LogTime,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AppliedEntry {
-    pub(super) index: u64,
-    pub(super) time: LogTime,
-    /// Whether the feature level has the reserve.
-    pub(super) has_reserve: bool,
-    /// Whether the feature level lets a record state its class.
-    pub(super) has_classes: bool,
-}
-
 impl AuditLog {
     /// The last deleted record.
     pub fn anchor(&self) -> ChainLink {
@@ -122,29 +113,6 @@ impl AuditLog {
 
     pub fn retention(&self) -> Retention {
         self.retention
-    }
-
-    pub fn deletions(&self) -> Deletions {
-        if self.reserve.separates_changes() {
-            return self.deleted;
-        }
-
-        // Earlier feature levels do not note what they delete, so only the chain is known to be complete.
-        let reserved = u64::try_from(self.reserve.len()).unwrap_or(u64::MAX);
-        match self.records.front() {
-            Some(oldest) if self.anchor.sequence > reserved => {
-                let time = oldest.time();
-                Deletions { records_until: time, changes_until: time }
-            }
-            Some(_) | None => Deletions::default(),
-        }
-    }
-
-    /// The time of the newest record that has left the hash chain.
-    pub fn unchained_until(&self) -> LogTime {
-        let reserved =
-            self.reserve.before(u64::MAX).next_back().map_or(LogTime::NEVER, AuditRecord::time);
-        self.deletions().records_until.max(reserved)
     }
 
     /// Whether each new record displaces one from the chain.
@@ -188,7 +156,7 @@ impl AuditLog {
         mut event: AuditRecord,
         policy: RecordPolicy,
     ) {
-        if at.has_classes {
+        if at.has(Feature::AuditClasses) {
             event.set_class(stated_class(&event.rpc, policy));
         }
 
@@ -280,26 +248,27 @@ impl AuditLog {
             }
 
             let is_displaced_by_own = oldest.principal == writer && own > len / 2;
-            if self.reserve.is_change(&oldest) || (at.has_reserve && !is_displaced_by_own) {
-                self.reserve.insert(oldest);
+            if is_change(at, &oldest) || (at.has(Feature::AttributedAudit) && !is_displaced_by_own)
+            {
+                self.reserve.insert(at, oldest);
             } else {
-                self.note_deletion(&oldest);
+                self.note_deletion(at, &oldest);
             }
         }
 
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
-            let Some(deleted) = self.reserve.remove_excess(self.retention, at.time) else { break };
-            self.note_deletion(&deleted);
+            let Some(deleted) = self.reserve.remove_excess(at, self.retention) else { break };
+            self.note_deletion(at, &deleted);
         }
     }
 
-    fn note_deletion(&mut self, record: &AuditRecord) {
-        if !self.reserve.separates_changes() {
+    fn note_deletion(&mut self, at: AppliedEntry, record: &AuditRecord) {
+        if !at.has(Feature::YearOfHistory) {
             return;
         }
         let time = record.time();
         self.deleted.records_until = self.deleted.records_until.max(time);
-        if self.reserve.is_change(record) {
+        if is_change(at, record) {
             self.deleted.changes_until = self.deleted.changes_until.max(time);
         }
     }
@@ -326,6 +295,22 @@ impl AuditLog {
     pub fn is_bounded(&self) -> bool {
         let max = usize::try_from(limits::AUDIT_RECORDS_MAX).unwrap_or(usize::MAX);
         self.records.len() <= max && self.reserve.is_bounded() && self.window.is_bounded()
+    }
+}
+
+impl State {
+    pub fn audit_deletions(&self) -> Deletions {
+        if !self.has(Feature::YearOfHistory) {
+            return self.audit.deletions_at_level_7();
+        }
+        self.audit.deleted
+    }
+
+    /// The time of the newest audit record that has left the hash chain.
+    pub fn audit_unchained_until(&self) -> LogTime {
+        let newest_reserved = self.audit.reserve.before(u64::MAX).next_back();
+        let reserved = newest_reserved.map_or(LogTime::NEVER, AuditRecord::time);
+        self.audit_deletions().records_until.max(reserved)
     }
 }
 
@@ -383,9 +368,6 @@ impl ReplicatedCommand for RecordCalls {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let counts = state.has(Feature::AggregatedRepetitions);
-        let limits_sign_ins = state.has(Feature::LoginDetails);
-        let counts_known = state.has(Feature::AttributedAudit);
         let at = state.entry();
         let State { audit, auth, .. } = state;
         if self.calls.len() > limits::AUDIT_CALLS_MAX {
@@ -410,21 +392,26 @@ impl ReplicatedCommand for RecordCalls {
             // A caller with the root token has received it, even if the call was rejected.
             auth.mark_root_used(call.caller.as_ref());
             if is_served {
-                let policy = if counts && event.principal == ANONYMOUS {
-                    RecordPolicy::Limited
-                } else if (counts_known && is_read(&event.rpc))
-                    || (limits_sign_ins && event.rpc == crate::rpcs::AUTH_WHO_AM_I.path)
-                {
-                    RecordPolicy::LimitedPerResource
-                } else {
-                    RecordPolicy::Always
-                };
+                let policy = policy_of_call(at, &event);
                 audit.record_success(at, event, policy);
             } else {
                 audit.aggregate(at, event);
             }
         }
         Ok(DONE)
+    }
+}
+
+fn policy_of_call(at: AppliedEntry, call: &AuditRecord) -> RecordPolicy {
+    if !at.has(Feature::LoginDetails) {
+        return policy_of_call_at_level_6(at, call);
+    }
+    if call.principal == ANONYMOUS {
+        RecordPolicy::Limited
+    } else if is_read(&call.rpc) || call.rpc == crate::rpcs::AUTH_WHO_AM_I.path {
+        RecordPolicy::LimitedPerResource
+    } else {
+        RecordPolicy::Always
     }
 }
 

@@ -6,6 +6,7 @@ use muster_log::{AuditRecord, AuditRecords, AuditState};
 use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
 use super::{AuditLog, Deletions, Retention};
+use crate::level::AppliedEntry;
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
 
 impl AuditLog {
@@ -43,9 +44,13 @@ impl AuditLog {
     }
 
     /// Verifies the hash chain: a broken one means that the snapshot is damaged.
-    pub(crate) fn load_records(&mut self, stored: AuditRecords) -> Result<(), StateLoadError> {
+    pub(crate) fn load_records(
+        &mut self,
+        at: AppliedEntry,
+        stored: AuditRecords,
+    ) -> Result<(), StateLoadError> {
         if stored.are_displaced {
-            return self.load_reserve(stored.records);
+            return self.load_reserve(at, stored.records);
         }
         let mut last = self.last();
         for record in stored.records {
@@ -59,13 +64,17 @@ impl AuditLog {
         Ok(())
     }
 
-    fn load_reserve(&mut self, records: Vec<AuditRecord>) -> Result<(), StateLoadError> {
+    fn load_reserve(
+        &mut self,
+        at: AppliedEntry,
+        records: Vec<AuditRecord>,
+    ) -> Result<(), StateLoadError> {
         for record in records {
             let last = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.sequence);
             if record.sequence <= last || record.sequence > self.anchor.sequence {
                 return Err(StateLoadError::OrderWrong("displaced audit records"));
             }
-            self.reserve.insert(Arc::new(record));
+            self.reserve.insert(at, Arc::new(record));
         }
         Ok(())
     }

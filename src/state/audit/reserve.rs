@@ -9,21 +9,19 @@ use muster_log::AuditRecord;
 use super::Retention;
 use super::class::RecordClass;
 use super::shares::Shares;
+use crate::level::{AppliedEntry, Feature};
 use crate::limits;
-use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reserve {
     /// By sequence number.
-    records: OrdMap<u64, Arc<AuditRecord>>,
+    pub(crate) records: OrdMap<u64, Arc<AuditRecord>>,
     changes: Shares,
     others: Shares,
-    /// Before feature level 8, changes are among the other records.
-    separates_changes: bool,
 }
 
 impl Reserve {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.records.len()
     }
 
@@ -37,37 +35,20 @@ impl Reserve {
         self.records.range(..sequence).map(|(_, record)| record.as_ref())
     }
 
-    pub(super) fn separates_changes(&self) -> bool {
-        self.separates_changes
-    }
-
-    pub(crate) fn separate_changes(&mut self) {
-        let earlier =
-            std::mem::replace(self, Reserve { separates_changes: true, ..Reserve::default() });
-        for (_, record) in earlier.records {
-            self.insert(record);
-        }
-    }
-
-    /// Whether the record belongs into the part for changes.
-    pub(super) fn is_change(&self, record: &AuditRecord) -> bool {
-        self.separates_changes && RecordClass::of(record) == RecordClass::Change
-    }
-
     /// Adds a record that is newer than all others.
-    pub(super) fn insert(&mut self, record: Arc<AuditRecord>) {
-        self.part_of(&record).add(&record);
+    pub(crate) fn insert(&mut self, at: AppliedEntry, record: Arc<AuditRecord>) {
+        self.part_of(at, &record).add(&record);
         self.records.insert(record.sequence, record);
     }
 
     /// Removes a record that has expired or is beyond the limit of its part, if there is one.
     pub(super) fn remove_excess(
         &mut self,
+        at: AppliedEntry,
         retention: Retention,
-        now: LogTime,
     ) -> Option<Arc<AuditRecord>> {
         let oldest = self.records.values().next()?;
-        let sequence = if retention.has_expired(oldest, now) {
+        let sequence = if retention.has_expired(oldest, at.time) {
             oldest.sequence
         } else {
             let others_max = count(retention.records.min(limits::AUDIT_RESERVE_MAX));
@@ -76,15 +57,23 @@ impl Reserve {
         };
 
         let record = self.records.remove(&sequence)?;
-        self.part_of(&record).remove_oldest_of(&record.principal);
+        self.part_of(at, &record).remove_oldest_of(&record.principal);
         Some(record)
     }
 
-    fn part_of(&mut self, record: &AuditRecord) -> &mut Shares {
-        if self.is_change(record) { &mut self.changes } else { &mut self.others }
+    fn part_of(&mut self, at: AppliedEntry, record: &AuditRecord) -> &mut Shares {
+        if is_change(at, record) { &mut self.changes } else { &mut self.others }
     }
 }
 
 fn count(records: u64) -> usize {
     usize::try_from(records).unwrap_or(usize::MAX)
+}
+
+/// Whether the record belongs into the part for changes.
+pub(super) fn is_change(at: AppliedEntry, record: &AuditRecord) -> bool {
+    if !at.has(Feature::YearOfHistory) {
+        return false;
+    }
+    RecordClass::of(record) == RecordClass::Change
 }

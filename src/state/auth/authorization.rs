@@ -82,9 +82,11 @@ impl State {
 
     /// The permission in a denial does not show that one of Muster's own roles would do.
     fn with_sufficient_role(&self, mut denial: Rejection, rule: AccessRule) -> Rejection {
-        if self.has(Feature::OnCall)
-            && let Some(role) = roles::least_for_rule(rule)
-        {
+        if !self.has(Feature::OnCall) {
+            return denial;
+        }
+
+        if let Some(role) = roles::least_for_rule(rule) {
             role.name.clone_into(&mut denial.sufficient_role);
         }
         denial
@@ -114,20 +116,31 @@ impl State {
             .ok_or_else(|| rejection::new(RejectionKind::TokenUnknown))?;
 
         let now = now.max(self.time);
-        let enterprise_state = self.enterprise.state(now);
-        // From feature level 5, an administrator through a group can work without an active
-        // license, and so can renew it.
-        let is_exempt_by_group = enterprise_state != LicenseState::Active
-            && self.has(Feature::GroupAdministrators)
-            && self.auth.has_admin_group(&token.subject, None);
-        if !is_exempt_by_group {
-            self.auth.require_enterprise(&token.subject, enterprise_state)?;
-        }
+
+        self.require_license_for(&token.subject, None, now)?;
 
         if token.is_expired(now) {
             return Err(rejection::new(RejectionKind::TokenExpired));
         }
         Ok(token)
+    }
+
+    /// Without an active license, only administrators can work, so that they can renew it.
+    /// `claimed` has the groups of a login that is being completed.
+    pub(crate) fn require_license_for(
+        &self,
+        name: &str,
+        claimed: Option<&[String]>,
+        now: LogTime,
+    ) -> Result<(), Rejection> {
+        let enterprise_state = self.enterprise.state(now);
+        if enterprise_state != LicenseState::Active
+            && self.has(Feature::GroupAdministrators)
+            && self.auth.has_admin_group(name, claimed)
+        {
+            return Ok(());
+        }
+        self.auth.require_enterprise(name, enterprise_state)
     }
 }
 

@@ -9,16 +9,16 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use super::principal;
-use super::principal::Principal;
+use super::principal::{self, Principal};
+use super::user_name::UserName;
 use crate::access::AccessRule;
-use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::earlier_levels::people::level3::end_logins_at_level_3;
 use crate::identity::end_access::Scope;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::names::check_principal_visible;
-use crate::secret::Digest;
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::secret::{self, Digest};
+use crate::{LogTime, State, limits, rejection};
 
 /// Issues a token for a robot. The robot need not exist.
 impl ReplicatedCommand for IssueRobotToken {
@@ -120,15 +120,13 @@ impl ReplicatedCommand for RevokeTokensOf {
     }
 }
 
-/// Ends what a user could exchange for a new token. Feature level 3 does so for this name, and from
-/// level 4 it is done for all accounts and addresses of the user.
+/// Ends what a user could exchange for a new token, for all of their accounts and addresses.
 fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
-    if !state.has(Feature::RevokedGrants) || !UserName::is_user(subject) {
+    if !UserName::is_user(subject) {
         return TokensRemoved::default();
     }
     if !state.has(Feature::Accounts) {
-        state.auth.logins.fail_finished(subject);
-        return state.identity.revoke_user(subject, state.time);
+        return end_logins_at_level_3(state, subject);
     }
 
     let user = state.find_user(subject);
@@ -216,10 +214,7 @@ impl ReplicatedCommand for RotateRootToken {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let entry = state.entry();
-        let mut configured = None;
-        if state.has(Feature::RetiredRootToken) && !self.configured_digest.is_empty() {
-            configured = Some(secret::read("configured_digest", &self.configured_digest)?);
-        }
+        let configured = configured_root_token(self, entry)?;
         let auth = &mut state.auth;
         let digest = secret::read("token_digest", &self.token_digest)?;
         let is_root_token =
@@ -237,4 +232,15 @@ impl ReplicatedCommand for RotateRootToken {
         auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
         Ok(DONE)
     }
+}
+
+/// The token in the replicas' file, which a rotation revokes too.
+fn configured_root_token(
+    command: &RotateRootToken,
+    entry: AppliedEntry,
+) -> Result<Option<Digest>, Rejection> {
+    if !entry.has(Feature::RetiredRootToken) || command.configured_digest.is_empty() {
+        return Ok(None);
+    }
+    secret::read("configured_digest", &command.configured_digest).map(Some)
 }

@@ -6,11 +6,11 @@ use muster_log::caller::Who;
 use muster_log::{ActivateAuth, Caller, Rejection, RejectionKind, UnusedRootToken};
 
 use super::{AuthState, principal};
-use crate::audit::AppliedEntry;
-use crate::secret::Digest;
-use crate::snapshot::StateLoadError;
+use crate::level::AppliedEntry;
+use crate::secret::{self, Digest};
+use crate::snapshot::{self, StateLoadError};
 use crate::time::LogTime;
-use crate::{limits, rejection, secret, snapshot};
+use crate::{limits, rejection};
 
 /// A generated root token that has not been used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

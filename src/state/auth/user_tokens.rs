@@ -11,9 +11,10 @@ use super::user_name::UserName;
 use super::{AuthState, groups};
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
+use crate::earlier_levels::auth::update_groups_at_level_3;
 use crate::level::Feature;
 use crate::secret::{self, Digest};
-use crate::{LogTime, State, earlier_levels, rejection};
+use crate::{LogTime, State, rejection};
 
 /// Issues a token for a user whom the server has authenticated. Each login gives one token.
 impl ReplicatedCommand for IssueUserToken {
@@ -41,7 +42,8 @@ impl ReplicatedCommand for IssueUserToken {
             Some(digest) => groups_of_login(&state.auth, digest, state.time, &self.subject)?,
             None => self.groups.clone(),
         };
-        check_license(state, &self.subject, claim.as_ref())?;
+        let claimed_groups = claim.as_ref().map(|claim| claim.groups.as_slice());
+        state.require_license_for(&self.subject, claimed_groups, state.time)?;
         if let Some(claim) = &claim {
             if state.identity.revoked_grants().contains_session(&claim.session_id) {
                 return Err(rejection::new(RejectionKind::TokenRevoked));
@@ -91,40 +93,15 @@ fn check_not_revoked(command: &IssueUserToken, state: &State) -> Result<(), Reje
     Ok(())
 }
 
-/// Without an active license, only administrators can log in. From feature level 5, that includes
-/// users who are administrators through a group.
-fn check_license(state: &State, user: &str, claim: Option<&GroupsClaim>) -> Result<(), Rejection> {
-    let claimed_groups = claim.map(|claim| claim.groups.as_slice());
-    if state.has(Feature::GroupAdministrators) && state.auth.has_admin_group(user, claimed_groups) {
-        return Ok(());
-    }
-    state.auth.require_enterprise(user, state.enterprise.state(state.time))
-}
-
-/// Gives the user the groups of a claim. An old ID token may still have a group that was removed
-/// since, and the feature level decides what happens then:
-///
-/// - From level 4, a claim is ignored if a newer one was applied.
-/// - At level 3, a claim from before the last removal adds no group.
-/// - Below level 3, every claim applies.
+/// Gives the user the groups of a claim, unless a newer one was applied: an old ID token may still
+/// have a group that was removed since.
 fn update_groups(command: &IssueUserToken, state: &mut State, claim: &GroupsClaim) {
-    let user = &command.subject;
-    let now = state.time;
-    let issued = command.id_token_issued().unwrap_or(now).min(now);
-
-    if state.has(Feature::Accounts) {
-        let claimed_at = claim.claimed().unwrap_or(issued).min(now);
-        groups::apply_newest_claim(&mut state.auth.groups, user, claim, claimed_at);
-    } else if state.has(Feature::RevokedGrants) {
-        earlier_levels::auth::apply_claim_keeping_removals(
-            &mut state.auth.groups,
-            user,
-            claim,
-            issued,
-        );
-    } else {
-        earlier_levels::auth::apply_claim(&mut state.auth.groups, user, claim);
+    if !state.has(Feature::Accounts) {
+        return update_groups_at_level_3(command, state, claim);
     }
+    let now = state.time;
+    let claimed_at = claim.claimed().or(command.id_token_issued()).unwrap_or(now).min(now);
+    groups::apply_newest_claim(&mut state.auth.groups, &command.subject, claim, claimed_at);
 }
 
 /// The groups claim of a finished login. Rejected if the login is another user's.

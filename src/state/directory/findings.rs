@@ -13,7 +13,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::last_login;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::monitoring::attributes::invalid;
 use crate::{LogTime, State, limits, rejection};
 
@@ -144,6 +144,10 @@ impl State {
     /// Keeps the groups in an account's pending removal, although the account is about to get claims of
     /// this time. That is right if the claims were `requested` before the removal was found.
     pub(crate) fn keep_lost_groups(&mut self, key: AccountRef<'_>, requested: LogTime) {
+        if !self.has(Feature::DirectoryCoverage) {
+            return;
+        }
+
         let now = self.time;
         let is_newer = self.pending_removal(key).is_some_and(|it| it.found() > requested);
         if is_newer
@@ -222,14 +226,12 @@ impl ReplicatedCommand for RecordFindings {
             }
         }
 
-        let has_coverage = state.has(Feature::DirectoryCoverage);
+        let entry = state.entry();
         let status = &mut state.identity.directories.of_mut(connector).status;
         status.expects_more = self.has_more;
         if let Some(result) = &self.result {
             finish_round(status, result);
-            if has_coverage {
-                note_coverage(status, result, asked);
-            }
+            note_coverage(status, result, asked, entry);
         }
         Ok(DONE)
     }
@@ -244,7 +246,16 @@ impl State {
     }
 }
 
-fn note_coverage(status: &mut DirectoryStatus, result: &RoundResult, asked: LogTime) {
+fn note_coverage(
+    status: &mut DirectoryStatus,
+    result: &RoundResult,
+    asked: LogTime,
+    entry: AppliedEntry,
+) {
+    if !entry.has(Feature::DirectoryCoverage) {
+        return;
+    }
+
     if let Some(server) = &result.server {
         let name = sanitized(&server.name, limits::NOTE_BYTES_MAX);
         note_server(status, &DirectoryServer { name, is_first: server.is_first }, asked);

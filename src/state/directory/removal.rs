@@ -1,6 +1,8 @@
 //! Ends the access that a directory has withdrawn, and readmits a user who has returned.
 
-use muster_log::{Absence, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply};
+use muster_log::{
+    Absence, Account, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply,
+};
 use muster_text::escape::escape;
 
 use super::brake::{kept_reasons, waiting_reasons};
@@ -87,24 +89,27 @@ impl State {
         let reason = reason(finding);
         self.audit_account(key, "RemoveAccess", &reason);
         if !finding.lost_groups.is_empty() {
-            // To a cluster, a person has one list of groups, whichever connector has given it.
-            let mut accounts = vec![key.to_id()];
-            if self.has(Feature::DirectoryCoverage) {
-                accounts = self.linked_accounts(vec![&account]);
-            }
-            for id in &accounts {
-                self.take_groups(AccountRef::of_id(id), &finding.lost_groups);
-            }
+            self.take_groups_of_person(account, &finding.lost_groups);
         }
         if finding.absence() != Absence::None {
             self.lock_for_connector(key, &reason);
         }
     }
 
+    /// To a cluster, a person has one list of groups, whichever connector has given it.
+    fn take_groups_of_person(&mut self, account: Account, groups: &[String]) {
+        if !self.has(Feature::DirectoryCoverage) {
+            return self.take_groups_at_level_5(account, groups);
+        }
+        for id in self.linked_accounts(vec![&account]) {
+            self.take_groups(AccountRef::of_id(&id), groups);
+        }
+    }
+
     fn take_groups(&mut self, key: AccountRef<'_>, groups: &[String]) {
         let Some(mut account) = self.stored_account(key).cloned() else { return };
         let had_any = account.groups.iter().any(|group| groups.contains(group));
-        if !had_any && self.has(Feature::DirectoryCoverage) {
+        if !had_any {
             return;
         }
 
@@ -114,12 +119,11 @@ impl State {
             return;
         }
 
-        if self.has(Feature::DirectoryCoverage) {
-            self.keep_lost_groups(key, LogTime::NEVER);
-            // If the group returns, the next login must ask the identity provider for it.
-            self.expire_sessions_of(&account);
-            account.set_groups_removed(self.time);
-        }
+        self.keep_lost_groups(key, LogTime::NEVER);
+        // If the group returns, the next login must ask the identity provider for it.
+        self.expire_sessions_of(&account);
+        account.set_groups_removed(self.time);
+
         // Sessions and refresh tokens with older claims then take the groups of the account.
         account.set_claimed(self.time);
         self.identity.sign_ins.accounts.set(account);

@@ -1,7 +1,8 @@
-//! The accounts that feature level 6 gave to users whom only clusters knew, by their addresses alone.
+//! *Reported* accounts stand for users whom only clusters knew, by their addresses alone.
 //!
-//! These rules replay the logs of that level. From level 7 on, the leader deletes such an account
-//! unless it is locked. The directory is still asked about a locked one, so that its user can return.
+//! No new ones are created, but an upgraded group can still have some. The leader deletes such an
+//! account unless it is locked. The directory is still asked about a locked one, so that its user
+//! can return.
 
 use muster_log::Account;
 
@@ -33,25 +34,21 @@ impl State {
         names
     }
 
-    /// Stores an account that has lost groups. Its other groups come from unreliable reports, so only
-    /// level 6 sends them to the clusters.
+    /// Stores an account that has lost groups. Its other groups come from unreliable reports, so
+    /// the clusters do not get them.
     pub(super) fn take_groups_of_reported(&mut self, account: Account) {
         if !self.has(Feature::ExactIdentities) {
-            for address in held_addresses(&account) {
-                let user = UserName::of_address(&address.email);
-                self.sign_out_of_clusters(
-                    user.principal(),
-                    self.time,
-                    "the directory has taken a group",
-                );
-                self.publish_cluster_groups(user.principal(), &account.groups);
-            }
+            return self.take_groups_of_reported_at_level_6(account);
         }
         self.identity.sign_ins.accounts.set(account);
     }
 
     /// Takes back the groups that level 6 has sent to the clusters for a user without a login.
     fn withdraw_reported_groups(&mut self, account: &Account) {
+        if !self.has(Feature::ExactIdentities) {
+            return;
+        }
+
         for address in held_addresses(account) {
             let user = UserName::of_address(&address.email);
             let records = self.management.users().spellings(user.principal());
@@ -73,9 +70,7 @@ impl State {
     }
 
     pub(super) fn forget_reported_account(&mut self, key: AccountRef<'_>) {
-        if self.has(Feature::ExactIdentities)
-            && let Some(account) = self.stored_account(key).cloned()
-        {
+        if let Some(account) = self.stored_account(key).cloned() {
             self.withdraw_reported_groups(&account);
         }
         self.delete_account(key);

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_log::GroupsClaim;
+use muster_log::{GroupsClaim, IssueUserToken};
 
-use crate::LogTime;
 use crate::auth::groups::{GroupMemberships, replace_claimed};
+use crate::level::Feature;
+use crate::{LogTime, State};
 
 /// The rule of feature level 3: an ID token from before the last removal of a group adds no group, so
 /// that it cannot undo the removal.
-pub(crate) fn apply_claim_keeping_removals(
+fn apply_claim_keeping_removals(
     groups: &mut GroupMemberships,
     principal: &str,
     claim: &GroupsClaim,
@@ -37,4 +38,16 @@ pub(crate) fn apply_claim_keeping_removals(
 /// Applies a claim, however old it is.
 pub(crate) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
     replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
+}
+
+pub(crate) fn update_groups_at_level_3(
+    command: &IssueUserToken,
+    state: &mut State,
+    claim: &GroupsClaim,
+) {
+    if !state.has(Feature::RevokedGrants) {
+        return apply_claim(&mut state.auth.groups, &command.subject, claim);
+    }
+    let issued = command.id_token_issued().unwrap_or(state.time).min(state.time);
+    apply_claim_keeping_removals(&mut state.auth.groups, &command.subject, claim, issued);
 }

@@ -8,6 +8,11 @@
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod directory;
+pub(crate) mod incidents;
+pub(crate) mod management;
 pub(crate) mod monitoring;
+pub(crate) mod notifications;
 pub(crate) mod people;
+pub(crate) mod provider;
+pub(crate) mod registration;
 mod upgrade;

@@ -2,7 +2,7 @@
 
 use crate::identity::IdentityState;
 use crate::identity::keys::SigningKeys;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::monitoring::evidence::absence::GRACE_DEFAULT;
 use crate::time::LogTime;
 use crate::{State, limits};
@@ -10,38 +10,38 @@ use crate::{State, limits};
 impl State {
     /// Raises the feature level; it is never lowered.
     pub fn raise_level(&mut self, level: u32) {
+        let before = self.entry();
+        let after = AppliedEntry { level: self.level.max(level), ..before };
+        let gains = |feature| !before.has(feature) && after.has(feature);
+
+        // These steps follow the rules of the previous level.
+        if gains(Feature::Incidents) {
+            self.fleet.monitoring.end_level_2();
+        }
         // A new group passes all levels in its first second, in which its key has signed nothing.
-        let is_new =
-            level >= Feature::ClusterKeys.level() && self.identity.has_unused_key(self.time);
-        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() && !is_new {
+        let is_new = after.has(Feature::ClusterKeys) && self.identity.has_unused_key(self.time);
+        if gains(Feature::Accounts) && !is_new {
             self.identity.keys.note_unrecorded_tokens(self.time);
         }
-        if !self.has(Feature::Conditions) && level >= Feature::Conditions.level() {
+        if gains(Feature::Conditions) {
             self.expect_reports();
         }
-        if !self.has(Feature::People) && level >= Feature::People.level() {
+        if gains(Feature::People) {
             self.complete_accounts();
             self.complete_locks();
         }
-
-        if !self.has(Feature::IndependentSilences) && level >= Feature::IndependentSilences.level()
-        {
+        if gains(Feature::IndependentSilences) {
             self.fleet.list_silences_of_level_8(self.time);
         }
 
-        let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();
+        self.level = after.level;
+        self.fleet.monitoring.level = after.level;
 
-        if !self.has(Feature::YearOfHistory) && level >= Feature::YearOfHistory.level() {
-            self.audit.start_keeping_changes();
+        if gains(Feature::YearOfHistory) {
+            self.audit.start_keeping_changes(after);
             self.fleet.monitoring.start_own_timeline();
         }
-
-        self.level = self.level.max(level);
-        if self.has(Feature::FleetMonitoring) {
-            self.fleet.monitoring.enable(self.level);
-        }
-        self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
-        if gets_timelines {
+        if gains(Feature::Timelines) {
             self.fleet.add_alarms_to_open_incidents(self.time);
         }
     }

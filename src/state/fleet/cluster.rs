@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_log::AddCluster;
+use muster_log::{AddCluster, Beat};
 
 use super::OtherSecrets;
 use super::texts::{PackedTexts, Texts};
@@ -13,8 +13,7 @@ use crate::monitoring::cluster_health::record::ClusterHealth;
 use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::sentences::LOCKED_OUT;
 use crate::secret::Digest;
-use crate::selector;
-use crate::selector::Selector;
+use crate::selector::{self, Selector};
 use crate::time::LogTime;
 
 /// Version of a cluster that never sent a heartbeat.
@@ -107,7 +106,13 @@ impl Cluster {
         self.texts = texts.pack();
     }
 
-    pub(super) fn set_version_and_client(&mut self, version: &str, client_id: &str) {
+    pub(crate) fn store_heartbeat(&mut self, heartbeat: &Beat, now: LogTime) {
+        self.set_version_and_client(&heartbeat.version, &heartbeat.client_id);
+        self.auth_enabled = heartbeat.auth_enabled;
+        self.last_heartbeat = now;
+    }
+
+    fn set_version_and_client(&mut self, version: &str, client_id: &str) {
         // Comparing with an empty `String` is slow on some processors.
         let is_same =
             |old: &str, new: &str| if new.is_empty() { old.is_empty() } else { old == new };

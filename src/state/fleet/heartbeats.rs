@@ -8,17 +8,15 @@ use muster_log::{
 };
 
 use super::Fleet;
-use crate::access::AccessRule;
-use crate::access::AccessRule::Open;
+use crate::access::AccessRule::{self, Open};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::earlier_levels::registration::note_sender_at_level_2;
 use crate::level::Feature;
-use crate::license::StoredLicense;
 use crate::monitoring::attributes::check_report;
 use crate::names::check_visible;
-use crate::secret::Digest;
-use crate::time::LogTime;
-use crate::{State, limits, rejection, secret};
+use crate::secret::{self, Digest};
+use crate::{State, limits, rejection};
 
 /// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
 /// entry. Without a license nothing is recorded.
@@ -37,53 +35,60 @@ impl ReplicatedCommand for RecordHeartbeats {
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
         }
 
-        let resolves = state.has(Feature::ResolvedUnknownClusters);
-        let has_owners = state.has(Feature::CompletedActivations);
-        let has_conditions = state.has(Feature::Conditions);
-        let State { fleet, licensing, quarantine, identity, management, time, .. } = state;
-        let mut record = |heartbeat: &Beat| {
-            let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
-            if outcome == BeatOutcome::IdOrSecretInvalid {
-                let known = quarantine.len();
-                if quarantine.record_unknown(&heartbeat.id, *time) {
-                    // The sender is not authenticated.
-                    if quarantine.len() > known && check_visible("id", &heartbeat.id).is_ok() {
-                        fleet.monitoring.record_event(FleetEvent {
-                            kind: FleetEventKind::UnknownClusterHeartbeat.into(),
-                            subject: heartbeat.id.clone(),
-                            ..FleetEvent::default()
-                        });
-                    }
-                    return BeatOutcome::Quarantined;
-                }
-                fleet.record_rejected_secret(heartbeat, *time);
-            }
-            if outcome == BeatOutcome::Recorded && resolves {
-                quarantine.resolve(&heartbeat.id);
-            }
-            if outcome == BeatOutcome::Recorded && has_owners {
-                identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, *time);
-                management.record_heartbeat(heartbeat, has_conditions.then_some(*time));
-            }
-            outcome
-        };
-        let outcomes = self.beats.iter().map(|heartbeat| record(heartbeat).into()).collect();
-        let license = licensing.record().map(|license| license.as_ref().clone());
+        let outcomes = self.beats.iter().map(|it| receive_heartbeat(state, it).into()).collect();
+        let license = state.licensing.record().map(|license| license.as_ref().clone());
         Ok(reply::Kind::HeartbeatsRecorded(HeartbeatsRecorded { outcomes, license }))
     }
 }
 
+fn receive_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
+    let outcome = record_heartbeat(state, heartbeat);
+    if outcome == BeatOutcome::IdOrSecretInvalid {
+        return reject_credentials(state, heartbeat);
+    }
+    if outcome == BeatOutcome::Recorded {
+        note_sender(state, heartbeat);
+    }
+    outcome
+}
+
+/// After a restore, the credentials may be newer than the state, so the sender must only retry.
+fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
+    let now = state.time;
+    let listed_before = state.quarantine.len();
+    if !state.quarantine.record_unknown(&heartbeat.id, now) {
+        state.fleet.record_rejected_secret(heartbeat, now);
+        return BeatOutcome::IdOrSecretInvalid;
+    }
+
+    // The sender is not authenticated, so the ID can be any text.
+    if state.quarantine.len() > listed_before && check_visible("id", &heartbeat.id).is_ok() {
+        state.fleet.monitoring.record_event(FleetEvent {
+            kind: FleetEventKind::UnknownClusterHeartbeat.into(),
+            subject: heartbeat.id.clone(),
+            ..FleetEvent::default()
+        });
+    }
+    BeatOutcome::Quarantined
+}
+
+/// An accepted heartbeat shows that its cluster is known, uses its OIDC client, and has the license.
+fn note_sender(state: &mut State, heartbeat: &Beat) {
+    if !state.has(Feature::CompletedActivations) {
+        return note_sender_at_level_2(state, heartbeat);
+    }
+    state.quarantine.resolve(&heartbeat.id);
+    state.identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, state.time);
+    state.management.record_heartbeat(heartbeat, state.entry());
+}
+
 /// Checks first ID and secret, then the license, and records the heartbeat.
-pub fn record_heartbeat(
-    fleet: &mut Fleet,
-    licensing: &StoredLicense,
-    now: LogTime,
-    heartbeat: &Beat,
-) -> BeatOutcome {
+pub(crate) fn record_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     let Ok(secret) = secret::read("secret_digest", &heartbeat.secret_digest) else {
         return BeatOutcome::FieldInvalid;
     };
-    fleet.store_heartbeat(heartbeat, &secret, licensing.record().is_some(), now)
+    let has_license = state.licensing.record().is_some();
+    state.fleet.store_heartbeat(heartbeat, &secret, has_license)
 }
 
 pub fn check_heartbeat(heartbeat: &Beat) -> Result<(), Rejection> {
@@ -100,8 +105,8 @@ impl Fleet {
         heartbeat: &Beat,
         secret: &Digest,
         has_license: bool,
-        now: LogTime,
     ) -> BeatOutcome {
+        let now = self.monitoring.now();
         let Some(mut cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
             return BeatOutcome::IdOrSecretInvalid;
         };
@@ -115,6 +120,10 @@ impl Fleet {
             return BeatOutcome::LicenseAbsent;
         }
 
+        if !self.monitoring.has(Feature::Incidents) {
+            return self.store_heartbeat_at_level_2(heartbeat, secret);
+        }
+
         self.monitoring.report_heartbeat(&self.counts, now);
         if self.monitoring.has_gap(cluster, now) {
             self.record_gap(&heartbeat.id, now);
@@ -125,14 +134,10 @@ impl Fleet {
         }
 
         let cluster = Arc::make_mut(cluster);
-        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some(), now);
-        let merged =
-            self.has_agent_secrets.then(|| self.monitoring.merge_senders(cluster, heartbeat, now));
-        let heartbeat = merged.as_deref().unwrap_or(heartbeat);
+        cluster.use_secret(secret, heartbeat.report.is_some(), now);
+        let heartbeat = &self.monitoring.merge_senders(cluster, heartbeat, now);
         let change = self.monitoring.observe_heartbeat(cluster, heartbeat, now);
-        cluster.set_version_and_client(&heartbeat.version, &heartbeat.client_id);
-        cluster.auth_enabled = heartbeat.auth_enabled;
-        cluster.last_heartbeat = now;
+        cluster.store_heartbeat(heartbeat, now);
         self.monitoring.report_heard(cluster.region());
         if let Some(change) = change {
             self.finish_heartbeat(&heartbeat.id, *change);

@@ -2,7 +2,7 @@
 
 mod cluster;
 mod deleted;
-mod heartbeats;
+pub(crate) mod heartbeats;
 mod registration;
 mod secrets;
 mod texts;
@@ -15,7 +15,6 @@ use std::sync::Arc;
 pub use cluster::Cluster;
 pub use deleted::{DeletedCluster, DeletedClusters};
 pub use heartbeats::check_heartbeat;
-pub use heartbeats::record_heartbeat;
 use imbl::OrdMap;
 use muster_log::{FleetEvent, FleetEventKind, Protection, Severity};
 pub use registration::count_licensed_clusters;
@@ -37,15 +36,13 @@ use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
-    clusters: OrdMap<Arc<str>, Arc<Cluster>>,
+    pub(crate) clusters: OrdMap<Arc<str>, Arc<Cluster>>,
     pub(super) monitoring: Monitoring,
     pub(super) counts: ClusterCounts,
     changes: ChangeLog,
     transitions: Transitions,
     pub(super) deleted_attributes: DeletedAttributes,
     pub(super) deleted: DeletedClusters,
-    /// The group's feature level includes `AgentBesidePachd`.
-    pub(super) has_agent_secrets: bool,
 }
 
 impl Fleet {
@@ -300,7 +297,11 @@ impl Fleet {
         let Some(cluster) = self.get(id) else { return };
         let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
         let principal = principal.to_owned();
-        let reason = change.to_owned();
+        let reason = if self.monitoring.has(Feature::AttributedAudit) {
+            change.to_owned()
+        } else {
+            String::new()
+        };
         self.monitoring.record_event(FleetEvent { principal, reason, ..event });
     }
 

@@ -11,16 +11,15 @@ use muster_pachyderm::auth_v2::Permission;
 
 use super::secrets::NO_SECRET;
 use super::{Cluster, Fleet};
-use crate::access::AccessRule;
-use crate::access::AccessRule::PermissionIfAuthOn;
+use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::enterprise::Enterprise;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::names::check_visible;
-use crate::secret::Digest;
+use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{State, limits, rejection, secret};
+use crate::{State, limits, rejection};
 
 /// ID and address with which `license activate` registers the server itself.
 pub const OWN_ID: &str = "localhost";
@@ -30,9 +29,12 @@ impl State {
     /// Whether the server registers itself again, exactly as `license activate` does. The first
     /// response may have been lost, and with it the only copy of the secret.
     fn is_repeated_own_registration(&self, command: &AddCluster) -> bool {
+        if !self.has(Feature::RepeatedActivations) {
+            return false;
+        }
+
         let registered = self.fleet.get(&command.id);
-        self.has(Feature::RepeatedActivations)
-            && command.id == OWN_ID
+        command.id == OWN_ID
             && command.address == OWN_ADDRESS
             && command.enterprise_server
             && command.secret_generated
@@ -59,6 +61,10 @@ impl State {
 
     /// Puts the server's own entry back into the fleet, if it was deleted or has got another secret.
     pub(crate) fn repair_own_registration(&mut self, caller: &Principal) {
+        if !self.has(Feature::Conditions) {
+            return;
+        }
+
         let own =
             self.enterprise.registration_mut().filter(|own| own.id == OWN_ID && !own.is_remote());
         let Some(own) = own else { return };
@@ -91,6 +97,7 @@ impl State {
         if !command.secret_generated {
             return false;
         }
+        let entry = self.entry();
         if self.is_repeated_own_registration(command) {
             // Rejected without a license; then the first secret stays valid.
             drop(self.repeat_own_registration(command));
@@ -98,7 +105,7 @@ impl State {
             && let Some(cluster) = self.fleet.clusters.get_mut(command.id.as_str())
             && cluster.created_at == registered
         {
-            Arc::make_mut(cluster).change_secret(secret, self.time, self.fleet.has_agent_secrets);
+            Arc::make_mut(cluster).change_secret(secret, entry);
         }
         true
     }
@@ -144,7 +151,7 @@ impl ReplicatedCommand for AddCluster {
         }
 
         let mut cluster = Cluster::new(self, secret, *time);
-        if self.by_agent && fleet.has_agent_secrets {
+        if self.by_agent && fleet.monitoring.has(Feature::AgentBesidePachd) {
             cluster.secret = NO_SECRET;
             cluster.set_agent_secret(secret);
         }
@@ -207,7 +214,7 @@ pub(crate) fn upsert(
                 &command.user_address,
                 &command.cluster_deployment_id,
             );
-            next.change_secret(secret, now, fleet.has_agent_secrets);
+            next.change_secret(secret, fleet.monitoring.entry());
             if next != **cluster {
                 *cluster = Arc::new(next);
             }
@@ -221,19 +228,17 @@ impl ReplicatedCommand for UpdateCluster {
 
     fn audited_resource(&self, state: &State) -> Option<String> {
         let resource = format!("cluster:{}", self.id);
-        let new = &self.cluster_deployment_id;
-        match state.fleet.get(&self.id).map(Cluster::deployment_id) {
-            // Another deployment takes over the registration.
-            Some(old)
-                if state.has(Feature::DetailedAudit)
-                    && !old.is_empty()
-                    && !new.is_empty()
-                    && old != new =>
-            {
-                Some(format!("{resource}, replaces deployment {old} by {new}"))
-            }
-            _ => Some(resource),
+        if !state.has(Feature::DetailedAudit) {
+            return Some(resource);
         }
+
+        let old = state.fleet.get(&self.id).map_or("", Cluster::deployment_id);
+        let new = &self.cluster_deployment_id;
+        let is_takeover = !old.is_empty() && !new.is_empty() && old != new;
+        if is_takeover {
+            return Some(format!("{resource}, replaces deployment {old} by {new}"));
+        }
+        Some(resource)
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
@@ -264,35 +269,24 @@ impl ReplicatedCommand for UpdateCluster {
             [] => None,
             bytes => Some(secret::read("secret_digest", bytes)?),
         };
-        let known = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id));
-        let (id, is_other_agent) = known.map(|(id, known)| {
-            (id, self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it)))
-        })?;
+        let (id, known) =
+            state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
+        let is_other_agent = self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it));
         if is_other_agent {
             state.check_removal_of_agent(caller, &id)?;
         }
 
-        let now = state.time;
-        let has_agent_secrets = state.fleet.has_agent_secrets;
-        let has_incidents = state.has(Feature::Incidents);
+        let entry = state.entry();
         state.fleet.modify(&id, |cluster| {
             cluster.set_addresses(&self.address, &self.user_address, &self.cluster_deployment_id);
-            match secret {
-                Some(secret) if self.by_agent && has_agent_secrets => {
-                    cluster.set_agent_secret(secret);
-                }
-                Some(secret) => cluster.change_secret(secret, now, has_agent_secrets),
-                None => (),
-            }
-            if secret.is_some() && has_incidents {
-                cluster.health.forget_rejected_secret();
+            if let Some(secret) = secret {
+                update_secret(self, cluster, secret, entry);
             }
         });
         if is_other_agent {
             state.supersede_report(&id);
         }
-        let change =
-            if state.has(Feature::AttributedAudit) { self.audited_change(state) } else { None };
+        let change = self.audited_change(state);
         state.fleet.record_update(&id, caller.name(), &change.unwrap_or_default());
         Ok(DONE)
     }
@@ -300,6 +294,23 @@ impl ReplicatedCommand for UpdateCluster {
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.cluster_changed(after, &self.id)
     }
+}
+
+fn update_secret(
+    command: &UpdateCluster,
+    cluster: &mut Cluster,
+    secret: Digest,
+    entry: AppliedEntry,
+) {
+    if !entry.has(Feature::AgentBesidePachd) {
+        return cluster.change_secret(secret, entry);
+    }
+    if command.by_agent {
+        cluster.set_agent_secret(secret);
+    } else {
+        cluster.change_secret(secret, entry);
+    }
+    cluster.health.forget_rejected_secret();
 }
 
 /// The rejection contains the ID only if that is within its limits.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use muster_hooks::mutant;
 
 use super::Cluster;
-use crate::secret::Digest;
+use crate::level::{AppliedEntry, Feature};
+use crate::limits;
+use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{limits, secret};
 
 /// The secret of a cluster that an agent registered: no text has this digest.
 pub(super) const NO_SECRET: Digest = [0; 32];
@@ -74,20 +75,20 @@ impl Cluster {
     }
 
     /// Replaces the secret; the previous one stays valid for a limited time.
-    pub(super) fn change_secret(&mut self, secret: Digest, now: LogTime, has_agent_secrets: bool) {
+    pub(super) fn change_secret(&mut self, secret: Digest, entry: AppliedEntry) {
         if secret::is_same(&self.secret, &secret) {
             return;
         }
         let previous = PreviousSecret {
             secret: std::mem::replace(&mut self.secret, secret),
-            valid_until: now + limits::PREVIOUS_SECRET_LIFETIME_MAX,
+            valid_until: entry.time + limits::PREVIOUS_SECRET_LIFETIME_MAX,
         };
         self.change_other_secrets(|other| {
             // An agent that shares the secret of pachd must not keep it valid. If pachd still has
             // an older one, this secret was only the agent's.
             let was_used_by_pachd = other.previous.is_none() && other.retired.is_none();
             other.agent.take_if(|it| was_used_by_pachd && secret::is_same(it, &previous.secret));
-            if has_agent_secrets {
+            if entry.has(Feature::AgentBesidePachd) {
                 other.retire_previous();
             }
             other.previous = Some(previous);
@@ -117,10 +118,10 @@ impl Cluster {
         }
     }
 
-    /// Lets the secret that a rotation has kept end after these seconds.
-    pub(crate) fn release_previous_secret(&mut self, now: LogTime, seconds: u64) {
+    /// Lets the secret that a rotation has kept end after this time.
+    pub(crate) fn release_previous_secret(&mut self, now: LogTime, overlap: Duration) {
         if let Some(previous) = self.previous_secret_mut().filter(|it| it.is_held(now)) {
-            previous.valid_until = now + Duration::from_secs(seconds);
+            previous.valid_until = now + overlap;
         }
     }
 
@@ -129,7 +130,7 @@ impl Cluster {
     }
 
     /// After an accepted heartbeat: the first use of a new secret ends the previous one.
-    pub(super) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
+    pub(crate) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
         let Some(other) = &self.other_secrets else { return };
         if !secret::is_same(&self.secret, secret)
             || (by_agent && is_secret(other.agent, secret))

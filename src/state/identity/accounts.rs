@@ -26,6 +26,7 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::findings::is_absent;
+use crate::earlier_levels::provider::is_saml_at_level_3;
 use crate::level::Feature;
 use crate::time::TICK;
 use crate::{LogTime, State, limits};
@@ -135,14 +136,13 @@ impl State {
     }
 
     fn is_saml(&self, grant: &Grant) -> bool {
-        self.identity.connectors.get(&grant.connector_id).is_some_and(|connector| {
-            // Lower levels do not recognize the type's other name, `samlExperimental`.
-            if self.has(Feature::Accounts) {
-                ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Saml)
-            } else {
-                connector.r#type == "saml"
-            }
-        })
+        let Some(connector) = self.identity.connectors.get(&grant.connector_id) else {
+            return false;
+        };
+        if !self.has(Feature::Accounts) {
+            return is_saml_at_level_3(connector);
+        }
+        ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Saml)
     }
 
     /// Whether a refresh of this grant asks the provider, instead of repeating the stored claims.
@@ -181,105 +181,128 @@ impl State {
 
     /// Makes a grant and its account agree. Claims from the identity provider update the account.
     /// If the account has newer groups than the grant, the grant is corrected first.
-    pub(super) fn reconcile_claims(&mut self, grant: &mut Grant, mut source: ClaimsSource) {
-        if !self.has(Feature::Accounts) {
-            return;
+    pub(super) fn reconcile_claims(&mut self, grant: &mut Grant, source: ClaimsSource) {
+        if !self.has(Feature::People) {
+            return self.reconcile_claims_at_level_4(grant, source);
         }
         let mut account = self.account_or_new(AccountRef::of_grant(grant));
-        // A SAML assertion has the groups even if the application has not asked for them.
-        let has_groups = self.is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups");
-        let is_for_cluster = self.is_for_cluster(&grant.client_id, &grant.scopes);
-        let connector = self.identity.connectors.get(&grant.connector_id);
-        let version = connector.map_or(0, |connector| connector.version);
-        let Some(person) = &mut grant.person else { return };
-        let requested = person.claimed().unwrap_or(LogTime::NEVER);
+        let source = self.merge_claims(grant, source, &mut account);
+        let Some(person) = &grant.person else { return };
 
-        if has_groups && account.claimed() > person.claimed() {
-            source = reconcile_groups(person, source, &account, version);
-        }
-
-        let is_from_provider = source == ClaimsSource::Provider;
-        if is_from_provider {
-            person.set_claimed(self.time);
-            account.is_refused = false;
-            account.refusal_reason.clear();
-        }
-        if is_from_provider && has_groups {
-            if self.has(Feature::DirectoryCoverage) {
-                self.keep_lost_groups(AccountRef::of_row(&account), requested);
-            }
-            account.groups.clone_from(&person.groups);
-            account.set_asserted(person.asserted());
-            account.set_claimed(self.time);
-            account.connector_version = version;
-        }
-        if is_from_provider || account.addresses.is_empty() {
-            add_address(&mut account, &person.email, person.email_verified, self.time);
-        }
-
-        // Lower levels lack the fields that are set below, and derive nothing from an account.
-        if !self.has(Feature::People) {
-            self.identity.sign_ins.accounts.set(account);
-            return;
-        }
-
-        if is_from_provider {
+        if source == ClaimsSource::Provider {
             account.other_names = other_names(person);
             account.refused_address.clear();
+            // A user who is absent from the directory was locked, so this login shows that the lock
+            // has ended. Deleting the record of the removal lets the directory lock the user again.
+            if is_absent(&account) {
+                account.last_removal = None;
+            }
         }
-        // A user who is absent from the directory was locked, so this login shows that the lock has
-        // ended. Deleting the record of the removal lets the directory lock the user again.
-        if is_from_provider && is_absent(&account) {
-            account.last_removal = None;
-        }
-        if is_for_cluster && has_groups {
+        if self.has_groups(grant) && self.is_for_cluster(&grant.client_id, &grant.scopes) {
             account.set_cluster_login(self.time);
         }
         self.store_account(account, &person.directory_server);
     }
 
-    /// Stores an account, and derives all that depends on its addresses and groups.
+    /// A SAML assertion has the groups even if the application has not asked for them.
+    fn has_groups(&self, grant: &Grant) -> bool {
+        self.is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups")
+    }
+
+    /// Gives the grant and the account the newest groups, and the account the grant's address.
+    /// Returns `source`, or `Stored` if the claims turn out to be older than those of the account.
+    pub(crate) fn merge_claims(
+        &mut self,
+        grant: &mut Grant,
+        mut source: ClaimsSource,
+        account: &mut Account,
+    ) -> ClaimsSource {
+        let has_groups = self.has_groups(grant);
+        let connector = self.identity.connectors.get(&grant.connector_id);
+        let version = connector.map_or(0, |connector| connector.version);
+        let Some(person) = &mut grant.person else { return source };
+        let requested = person.claimed().unwrap_or(LogTime::NEVER);
+
+        if has_groups && account.claimed() > person.claimed() {
+            source = reconcile_groups(person, source, account, version);
+        }
+        if source == ClaimsSource::Provider || account.addresses.is_empty() {
+            add_address(account, &person.email, person.email_verified, self.time);
+        }
+        if source == ClaimsSource::Stored {
+            return source;
+        }
+
+        person.set_claimed(self.time);
+        account.is_refused = false;
+        account.refusal_reason.clear();
+        if has_groups {
+            self.keep_lost_groups(AccountRef::of_row(account), requested);
+            account.groups.clone_from(&person.groups);
+            account.set_asserted(person.asserted());
+            account.set_claimed(self.time);
+            account.connector_version = version;
+        }
+        source
+    }
+
+    /// Stores the account of a login, and tells its directory what it has gained and displaced.
     fn store_account(&mut self, mut account: Account, directory_server: &str) {
+        if !self.has(Feature::DirectoryCoverage) {
+            return self.store_account_at_level_5(account);
+        }
+        let removed_groups = self.removed_groups(&account);
         let before = self.stored_account(AccountRef::of_row(&account));
-        let mut removed_groups: BTreeSet<String> =
-            before.iter().flat_map(|it| &it.groups).cloned().collect();
-        for group in &account.groups {
-            removed_groups.remove(group);
+        if before.is_none_or(|before| has_gained(before, &account)) {
+            account.set_gained(self.time);
+            if self.has(Feature::ExactIdentities) {
+                account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
+            }
         }
-
         let mut displaced = Vec::new();
-        if self.has(Feature::DirectoryCoverage) {
-            if before.is_none_or(|before| has_gained(before, &account)) {
-                account.set_gained(self.time);
-                if self.has(Feature::ExactIdentities) {
-                    account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
-                }
-            }
-            if before.is_none() {
-                let rows = self.identity.sign_ins.accounts.displaceable(&account);
-                displaced.extend(rows.into_iter().cloned());
-            }
-            let connector = AccountRef::of_row(&account).connector;
-            for address in &account.addresses {
-                self.replace_reported_account(connector, &address.email);
-            }
+        if before.is_none() {
+            displaced.extend(
+                self.identity.sign_ins.accounts.displaceable(&account).into_iter().cloned(),
+            );
         }
 
+        for address in &account.addresses {
+            self.replace_reported_account(AccountRef::of_row(&account).connector, &address.email);
+        }
+        self.store_and_derive(account, &removed_groups);
+
+        displaced.extend(self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX));
+        for account in &displaced {
+            self.note_displaced(account);
+        }
+    }
+
+    /// The groups that the stored account has, and its `changed` copy lacks.
+    pub(crate) fn removed_groups(&self, changed: &Account) -> BTreeSet<String> {
+        let stored = self.stored_account(AccountRef::of_row(changed));
+        let mut removed: BTreeSet<String> =
+            stored.iter().flat_map(|it| &it.groups).cloned().collect();
+        for group in &changed.groups {
+            removed.remove(group);
+        }
+        removed
+    }
+
+    /// Stores an account, and derives all that depends on its addresses and groups.
+    pub(crate) fn store_and_derive(
+        &mut self,
+        mut account: Account,
+        removed_groups: &BTreeSet<String>,
+    ) {
         note_first_uses(&mut account);
         self.identity.sign_ins.accounts.set(account.clone());
+
         for address in &account.addresses {
             self.hand_over_address(&address.email);
         }
         self.note_login(&account);
         self.link_to_scim_user(&account);
-        self.derive_groups(AccountRef::of_row(&account), &removed_groups);
-
-        displaced.extend(self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX));
-        if self.has(Feature::DirectoryCoverage) {
-            for account in &displaced {
-                self.note_displaced(account);
-            }
-        }
+        self.derive_groups(AccountRef::of_row(&account), removed_groups);
     }
 
     pub(crate) fn expire_sessions_of(&mut self, account: &Account) {

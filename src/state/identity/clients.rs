@@ -21,6 +21,9 @@ use super::client_owners::{deployment_id, new_owner};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::earlier_levels::provider::{
+    finish_client_deletion_at_level_3, repeated_client_at_level_2,
+};
 use crate::level::Feature;
 use crate::names::check_visible;
 use crate::{LogTime, State, limits, rejection};
@@ -141,14 +144,12 @@ fn after_repetition(
     known: &OidcClient,
     requested: &OidcClient,
 ) -> Option<OidcClient> {
-    if state.has(Feature::CompletedActivations) {
-        let owner = state.owner_after_repetition(known, requested)?;
-        return Some(OidcClient { owner: Some(owner), ..known.clone() });
+    if !state.has(Feature::CompletedActivations) {
+        return repeated_client_at_level_2(state, known, requested);
     }
 
-    // Lower levels record no owner. Level 2 accepts every identical request, and level 1 none.
-    let repeated = OidcClient { secret_sealed: known.secret_sealed.clone(), ..requested.clone() };
-    (state.has(Feature::RepeatedActivations) && *known == repeated).then_some(repeated)
+    let owner = state.owner_after_repetition(known, requested)?;
+    Some(OidcClient { owner: Some(owner), ..known.clone() })
 }
 
 /// Adds a client with an unused ID. After a repeated creation, the client keeps its secret.
@@ -293,14 +294,12 @@ impl ReplicatedCommand for DeleteClient {
         clients.by_id.remove(self.id.as_str());
         clients.public.remove(self.id.as_str());
 
-        // With `Feature::Conditions`, the ID stays linked to its cluster, because Pachyderm's chart
-        // deletes and creates the client at each start of pachd.
         if !state.has(Feature::Conditions) {
-            state.management.clusters.unlink(&self.id);
+            return Ok(finish_client_deletion_at_level_3(state, &self.id));
         }
-        if state.has(Feature::SignInRecords) {
-            state.end_logins_without_client_or_connector();
-        }
+        // The ID stays linked to its cluster, because Pachyderm's chart deletes and creates the
+        // client at each start of pachd.
+        state.end_logins_without_client_or_connector();
         Ok(DONE)
     }
 }

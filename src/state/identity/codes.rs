@@ -214,7 +214,7 @@ impl ReplicatedCommand for IssueCode {
         }
         state.identity.sign_ins.device_logins.remove(&self.user_code);
         state.identity.clients.record_login(&grant.client_id);
-        state.record_user(&grant, source);
+        state.record_user_at_level_4(&grant, source);
         Ok(DONE)
     }
 }

@@ -12,7 +12,6 @@ use super::connector_type::ConnectorType;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::level::Feature;
 use crate::names::check_visible;
 use crate::{State, limits, rejection};
 
@@ -202,9 +201,7 @@ impl ReplicatedCommand for DeleteConnector {
         connectors.require(&self.id)?;
 
         connectors.by_id.remove(self.id.as_str());
-        if state.has(Feature::SignInRecords) {
-            state.end_logins_without_client_or_connector();
-        }
+        state.end_logins_without_client_or_connector();
         Ok(DONE)
     }
 }

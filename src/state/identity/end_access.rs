@@ -70,8 +70,7 @@ pub(crate) struct Ended {
 type Sessions = BTreeMap<String, BrowserSession>;
 
 impl State {
-    /// Ends all credentials in the scope. The caller must have checked for `Feature::Accounts`;
-    /// `level3` has the rules of lower levels.
+    /// Ends all credentials in the scope.
     pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
         let user = match scope {
             Scope::Browser(_) => None,

@@ -44,8 +44,12 @@ pub fn principal_of(person: Option<&Person>) -> String {
 
 /// The user of a code or refresh token, if it was issued to this client.
 fn audited_user_of(state: &State, grant: &Grant, client: &str) -> Option<String> {
+    if !state.has(Feature::DetailedAudit) {
+        return None;
+    }
+
     let is_known = grant.person.is_some() && grant.client_id == client;
-    (state.has(Feature::DetailedAudit) && is_known).then(|| user_of(grant))
+    is_known.then(|| user_of(grant))
 }
 
 pub(super) fn grant_invalid(what: &str) -> Rejection {
@@ -262,7 +266,7 @@ impl ReplicatedCommand for RefreshGrant {
         let generation = family.generation;
         state.identity.refresh_tokens.set(family);
         if self.person.is_some() {
-            state.record_user(&grant, source);
+            state.record_user_at_level_4(&grant, source);
         }
 
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };

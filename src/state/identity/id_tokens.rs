@@ -5,10 +5,8 @@
 //! account records when it last got an ID token:
 //!
 //! - `cluster_key_token`: for a cluster, signed with the clusters' key.
-//! - `cluster_token`: for a cluster, signed with the applications' key. This happens only below
-//!   `Feature::ClusterKeys`.
-//! - `other_tokens`: for each other client, because a cluster may *adopt* that client later,
-//!   that is, begin to use it. The cluster then accepts the earlier tokens too.
+//! - `other_tokens`: for each other client, signed with the applications' key. A cluster may
+//!   *adopt* that client later, that is, begin to use it. It then accepts the earlier tokens too.
 
 use std::collections::BTreeMap;
 
@@ -25,28 +23,36 @@ use crate::{LogTime, State, limits};
 impl State {
     /// The key for the ID tokens of a grant.
     pub fn key_use(&self, grant: &Grant) -> KeyUse {
-        if self.has(Feature::ClusterKeys) && self.is_for_cluster(&grant.client_id, &grant.scopes) {
-            return KeyUse::Clusters;
+        if !self.has(Feature::ClusterKeys) {
+            return KeyUse::Applications;
         }
-        KeyUse::Applications
+
+        if self.is_for_cluster(&grant.client_id, &grant.scopes) {
+            KeyUse::Clusters
+        } else {
+            KeyUse::Applications
+        }
     }
 
     /// Records the ID token for which a code is redeemed, if the user can get hold of it.
     pub(super) fn record_redeemed_code(&mut self, code: &CodeRecord) {
         let Some(grant) = &code.grant else { return };
+        if !self.has(Feature::ClusterKeys) {
+            return self.record_id_token_at_level_4(grant);
+        }
+
         let is_public = self.identity.clients.get(&grant.client_id).is_some_and(clients::is_public);
         // In a login with a browser, pachd redeems the code with its secret, and keeps the token.
         let stays_at_pachd = code.redirect_uri.contains(PACHD_CALLBACK) && !is_public;
-        if stays_at_pachd && self.has(Feature::ClusterKeys) {
-            return;
+        if !stays_at_pachd {
+            self.record_id_token(grant);
         }
-        self.record_id_token(grant);
     }
 
     /// Records in the account that an ID token of this grant is about to be signed.
     pub(super) fn record_id_token(&mut self, grant: &Grant) {
-        if !self.has(Feature::Accounts) {
-            return;
+        if !self.has(Feature::ClusterKeys) {
+            return self.record_id_token_at_level_4(grant);
         }
         let mut account = self.account_or_new(AccountRef::of_grant(grant));
         match self.key_use(grant) {
@@ -58,10 +64,6 @@ impl State {
 
     /// Records an ID token that the applications' key signs, for each client in its audience.
     fn record_application_token(&self, account: &mut Account, grant: &Grant) {
-        if !self.has(Feature::ClusterKeys) {
-            return self.record_token_at_level_4(account, grant);
-        }
-
         // Beyond the limit, only the clients with the newest tokens are kept.
         let mut by_age = Vec::from_iter(self.application_tokens(account, grant));
         by_age.sort_by_key(|(_, issued)| *issued);
@@ -96,17 +98,12 @@ impl State {
         has_withdrawn
     }
 
-    /// The accounts whose ID tokens may name the user. Below `Feature::People`, these include every
-    /// account that has used one of the user's addresses.
+    /// The accounts whose ID tokens may name the user.
     fn accounts_with_tokens_of(&self, user: &User) -> Vec<&Account> {
-        if self.has(Feature::People) {
-            return self.accounts_of(user);
+        if !self.has(Feature::People) {
+            return self.accounts_with_tokens_at_level_4(user);
         }
-        let may_name_user = |account: &&Account| {
-            user.has_account(AccountRef::of_row(account))
-                || account.addresses.iter().any(|address| user.has_email(&address.email))
-        };
-        self.identity.sign_ins.accounts.iter().filter(may_name_user).collect()
+        self.accounts_of(user)
     }
 
     /// When the account last got an ID token with this key that a cluster accepts. The

@@ -18,16 +18,16 @@ use crate::secret::Digest;
 use crate::{State, limits};
 
 /// The keys of some orphans in their tables.
-struct Orphans {
+pub(crate) struct Orphans {
     /// Their order decides which logout notices a full table keeps.
-    sessions: BTreeSet<Arc<str>>,
-    families: BTreeSet<Arc<str>>,
-    codes: BTreeSet<Digest>,
+    pub(crate) sessions: BTreeSet<Arc<str>>,
+    pub(crate) families: BTreeSet<Arc<str>>,
+    pub(crate) codes: BTreeSet<Digest>,
 }
 
 impl IdentityState {
     /// Up to `max` orphans of each table.
-    fn orphans(&self, max: usize) -> Orphans {
+    pub(crate) fn orphans(&self, max: usize) -> Orphans {
         let sessions = self.sign_ins.sessions.by_connector();
         let sessions = sessions.except(|id| self.connectors.get(id).is_some());
         Orphans {
@@ -47,35 +47,33 @@ impl IdentityState {
 impl State {
     /// Whether a `ForgetGrants` command would end an orphan.
     pub fn has_orphaned_logins(&self) -> bool {
+        if !self.has(Feature::OrphanedLogins) {
+            return false;
+        }
+
         let Orphans { sessions, families, codes } = self.identity.orphans(1);
         let is_empty = sessions.is_empty() && families.is_empty() && codes.is_empty();
-        !is_empty && self.has(Feature::OrphanedLogins)
+        !is_empty
     }
 
     /// Runs after a command that may have deleted a client or a connector.
     pub(super) fn end_logins_without_client_or_connector(&mut self) {
-        if !self.has(Feature::Accounts) {
-            return self.identity.delete_logins_without_client_or_connector(self.time);
+        if !self.has(Feature::OrphanedLogins) {
+            return self.end_orphans_at_level_5();
         }
 
         self.forget_directories_of_deleted_connectors();
-        if self.has(Feature::OrphanedLogins) {
-            self.end_batch_of_orphans();
-        } else {
-            self.end_orphans(&self.identity.orphans(usize::MAX));
-        }
+        self.end_batch_of_orphans();
     }
 
     pub(super) fn end_batch_of_orphans(&mut self) {
-        if self.has(Feature::OrphanedLogins) {
-            self.end_orphans(&self.identity.orphans(limits::ORPHANS_PER_ENTRY_MAX));
-        }
+        self.end_orphans(&self.identity.orphans(limits::ORPHANS_PER_ENTRY_MAX));
     }
 
     /// Runs before a client with this ID is stored.
     pub(super) fn free_client_id(&mut self, id: &str) {
         let identity = &self.identity;
-        if identity.clients.get(id).is_none() && self.has(Feature::OrphanedLogins) {
+        if identity.clients.get(id).is_none() {
             self.end_orphans(&Orphans {
                 sessions: BTreeSet::new(),
                 families: identity.refresh_tokens.index().by_client.of(id),
@@ -87,7 +85,7 @@ impl State {
     /// Runs before a connector with this ID is stored.
     pub(super) fn free_connector_id(&mut self, id: &str) {
         let identity = &self.identity;
-        if identity.connectors.get(id).is_none() && self.has(Feature::OrphanedLogins) {
+        if identity.connectors.get(id).is_none() {
             self.end_orphans(&Orphans {
                 sessions: identity.sign_ins.sessions.by_connector().of(id),
                 families: identity.refresh_tokens.index().by_connector.of(id),
@@ -96,24 +94,22 @@ impl State {
         }
     }
 
+    /// Also deletes the codes and the expired sessions, so that the next batch does not meet them.
     fn end_orphans(&mut self, orphans: &Orphans) {
-        // Lower levels leave codes and expired sessions to their expiry. A batch must not meet them again.
-        let deletes_rows = self.has(Feature::OrphanedLogins);
+        if !self.has(Feature::OrphanedLogins) {
+            return;
+        }
 
         for id in &orphans.sessions {
             self.end_access(Scope::Browser(id));
-            if deletes_rows {
-                self.identity.sign_ins.sessions.remove(id);
-            }
+            self.identity.sign_ins.sessions.remove(id);
         }
         for id in &orphans.families {
             self.identity.revoke_grant(id, self.time);
         }
         for digest in &orphans.codes {
             self.identity.revoke_grant(&grant_id_of(digest), self.time);
-            if deletes_rows {
-                self.identity.codes.remove(digest);
-            }
+            self.identity.codes.remove(digest);
         }
     }
 }

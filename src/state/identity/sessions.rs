@@ -20,6 +20,7 @@ use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::earlier_levels::provider::end_sessions_at_level_3;
 use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
@@ -156,8 +157,7 @@ impl State {
     /// Stores the session of a login. The sessions that it displaces end as with a logout.
     pub(super) fn store_session(&mut self, mut session: BrowserSession) {
         let is_new = self.identity.sign_ins.sessions.get(&session.id, self.time).is_none();
-        // At lower levels, the table just deletes a displaced session, whose grants stay valid.
-        if self.has(Feature::Accounts) && is_new {
+        if is_new {
             self.end_displaced_sessions(&mut session);
         }
         self.identity.sign_ins.sessions.set(session);
@@ -166,6 +166,10 @@ impl State {
     /// Ends the sessions that a new one displaces, from its list of earlier sessions or from the
     /// table.
     fn end_displaced_sessions(&mut self, session: &mut BrowserSession) {
+        if !self.has(Feature::Accounts) {
+            return;
+        }
+
         let table = &self.identity.sign_ins.sessions;
         let now = self.time;
         session.earlier_ids.retain(|id| table.get(id, now).is_some());
@@ -221,10 +225,14 @@ impl ReplicatedCommand for EndSessions {
         Some(parts.join(", "))
     }
 
-    /// With `Feature::Accounts`, the command also revokes the tokens of a user who has no session.
     fn has_effect(&self, before: &State, after: &State) -> bool {
-        before.identity.sign_ins.sessions.len() != after.identity.sign_ins.sessions.len()
-            || (before.has(Feature::Accounts) && !self.user.is_empty())
+        let has_ended_session =
+            before.identity.sign_ins.sessions.len() != after.identity.sign_ins.sessions.len();
+        if !before.has(Feature::Accounts) {
+            return has_ended_session;
+        }
+        // The command also revokes the tokens of a user who has no session.
+        has_ended_session || !self.user.is_empty()
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -234,22 +242,16 @@ impl ReplicatedCommand for EndSessions {
             return Err(rejection::too_many("sessions", limits::SESSIONS_ENDED_AT_ONCE_MAX));
         }
 
-        if state.has(Feature::Accounts) {
-            return Ok(reply::Kind::SessionsEnded(end_named_sessions(self, state)));
-        }
-
-        // Lower levels end only the sessions themselves with their grants, see `level3`.
-        let identity = &mut state.identity;
-        let now = state.time;
-        let ended_by_id: u64 =
-            self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
-        let number = ended_by_id + identity.end_sessions_of(&self.user, now);
-        Ok(reply::Kind::SessionsEnded(SessionsEnded { number, ..SessionsEnded::default() }))
+        Ok(reply::Kind::SessionsEnded(end_named_sessions(self, state)))
     }
 }
 
 /// Ends the access of the browsers and of the user that the command names.
 fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded {
+    if !state.has(Feature::Accounts) {
+        return end_sessions_at_level_3(command, state);
+    }
+
     // The newest session of a browser lists the earlier ones, so ending it ends them all.
     let browsers: Vec<String> =
         command.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();

@@ -94,7 +94,7 @@ impl<R: Row> Table<R> {
 
     /// Deletes the rows that expire first until the table has at most `bytes_max`, and returns them. One
     /// call deletes a limited number of rows, so the table can stay larger for a while.
-    pub(super) fn shrink_to(&mut self, bytes_max: usize) -> Vec<R> {
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) -> Vec<R> {
         let mut deleted = Vec::new();
         while self.bytes > bytes_max
             && deleted.len() < limits::DELETED_PER_ENTRY_MAX

@@ -40,7 +40,7 @@ impl State {
     /// The person with any spelling of the address in the principal `name`.
     pub(crate) fn find_user(&self, name: &str) -> User {
         if !self.has(Feature::People) {
-            return self.find_user_by_logins(name);
+            return self.find_user_at_level_4(name);
         }
         let Some(email) = UserName::address_in(name) else { return User::default() };
 

@@ -10,7 +10,6 @@ use muster_log::{
 };
 use muster_types::component::Component;
 
-use super::pages::GroupingWindow;
 use super::{IncidentExt as _, UpdateExt as _};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
@@ -23,6 +22,15 @@ use crate::monitoring::sentences::format_seconds;
 use crate::names::NoteRule;
 use crate::time::DurationExt as _;
 use crate::{LogTime, State, limits, rejection};
+
+/// What an opening or an escalation needs besides its event.
+pub(crate) struct Start<'a> {
+    pub(crate) cluster: Option<&'a Cluster>,
+    /// A new trouble gets a new page, and is not covered by an acknowledgement.
+    pub(crate) has_new_trouble: bool,
+    /// The page of a disruption, which the incident joins if it needs a new page.
+    pub(crate) shared_page: Option<String>,
+}
 
 impl Monitoring {
     /// Opens an incident for the problem that `event` describes, or escalates the open one. Nothing
@@ -40,20 +48,24 @@ impl Monitoring {
             let is_expiry = [FleetEventKind::LicenseExpired, FleetEventKind::CertificateExpired]
                 .contains(&event.kind());
             let has_new_trouble = is_expiry && self.has(Feature::ExpiryDates);
-            self.raise_again(kind, subject, event, cluster, has_new_trouble);
+            self.raise_again(
+                kind,
+                subject,
+                event,
+                Start { cluster, has_new_trouble, shared_page: None },
+            );
         }
     }
 
-    /// As [`Monitoring::raise`], but also if the incident has this type and severity already. A new
-    /// trouble gets a new page, and is not covered by an acknowledgement.
+    /// As [`Self::raise`], but also if the incident has this type and severity already.
     pub(crate) fn raise_again(
         &mut self,
         kind: IncidentKind,
         subject: &str,
         event: FleetEvent,
-        cluster: Option<&Cluster>,
-        has_new_trouble: bool,
+        start: Start<'_>,
     ) {
+        let Start { cluster, has_new_trouble, shared_page } = start;
         let open = self.incidents.find_open(kind, subject);
         if let Some(incident) = open
             && incident.severity() > event.severity()
@@ -70,37 +82,17 @@ impl Monitoring {
             (id, IncidentChange::Opened)
         };
 
-        let page = self.page_for(id, &event, cluster, has_new_trouble).unwrap_or_default();
+        let page =
+            match self.incidents.get(id).and_then(|it| page_with_severity(it, event.severity)) {
+                Some(own) if !has_new_trouble => own.to_owned(),
+                Some(_) | None => shared_page.unwrap_or_default(),
+            };
         let update = IncidentUpdate { page, has_new_trouble, ..update_of(change) };
         self.add_update(id, update, event);
         if let Some(inherited) = inherited {
             self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
         self.incidents.unrouted.push_back(id);
-    }
-
-    /// The existing page for an opening or an escalation: that of the incident, or that of a disruption.
-    fn page_for(
-        &self,
-        id: u64,
-        event: &FleetEvent,
-        cluster: Option<&Cluster>,
-        has_new_trouble: bool,
-    ) -> Option<String> {
-        let incident = self.incidents.get(id)?;
-        if !has_new_trouble && let Some(own) = page_with_severity(incident, event.severity) {
-            return Some(own.to_owned());
-        }
-
-        if incident.kind() != IncidentKind::ClusterUnheard {
-            None
-        } else if self.has(Feature::ElapsedDowntime) {
-            self.disruption_page(cluster?, event.severity())
-        } else if has_new_trouble {
-            None
-        } else {
-            self.disruption_page_at_level_8(incident, event.severity())
-        }
     }
 
     /// Stores a new incident without updates, and returns its ID.
@@ -215,7 +207,7 @@ impl Monitoring {
         let mut update = IncidentUpdate { addressed: audience, pending: audience, ..update };
         if update.is_start() && update.page.is_empty() {
             update.page = if incident.is_about_cluster() {
-                self.incidents.cluster_page(&event, self.grace(), self.grouping_window())
+                self.cluster_page(&event)
             } else {
                 event_id(&event)
             };
@@ -238,12 +230,11 @@ impl Monitoring {
         });
     }
 
-    fn grouping_window(&self) -> GroupingWindow {
-        if self.has(Feature::SeparateDeliveries) && !mutant!(PageJoined) {
-            GroupingWindow::Brief
-        } else {
-            GroupingWindow::WholeBurst
+    fn cluster_page(&mut self, event: &FleetEvent) -> String {
+        if !self.has(Feature::SeparateDeliveries) || mutant!(PageJoined) {
+            return self.incidents.page_in_burst_at_level_3(event, self.grace());
         }
+        self.incidents.page_in_burst(event, self.grace())
     }
 }
 

@@ -11,10 +11,10 @@
 //!
 //! `monitoring` decides what is a problem, and `notifications` decides which receivers get it.
 
-mod changes;
+pub(crate) mod changes;
 mod incident;
 mod limit;
-mod pages;
+pub(crate) mod pages;
 mod progress;
 
 use std::sync::Arc;

@@ -20,48 +20,35 @@ use crate::monitoring::events::event_id;
 use crate::time::DurationExt as _;
 
 /// How many incidents of a burst get their own page.
-const OWN_PAGES_MAX: u32 = 10;
+pub(crate) const OWN_PAGES_MAX: u32 = 10;
 
 /// The longest time for which a shared page gathers incidents.
 const GROUPING_WINDOW_MAX: Duration = Duration::from_secs(5);
 /// A shared page gathers for at most the period of its burst divided by this number.
 const GROUPING_WINDOWS_PER_BURST: u64 = 12;
 /// The key of a shared page ends with this text.
-const SHARED_SUFFIX: &str = "-group";
-
-/// For how long a shared page takes further incidents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GroupingWindow {
-    /// The page closes after a few seconds, and the next incident starts another shared page.
-    Brief,
-    /// The page is open for its whole burst. This is the rule below `Feature::SeparateDeliveries`.
-    WholeBurst,
-}
+pub(crate) const SHARED_SUFFIX: &str = "-group";
 
 impl Incidents {
     /// The page of a cluster's incident that reaches the severity of this event. The first incidents
     /// of a burst get their own pages, and the others share pages. A burst lasts for `period`.
-    pub(super) fn cluster_page(
-        &mut self,
-        event: &FleetEvent,
-        period: Duration,
-        grouping_window: GroupingWindow,
-    ) -> String {
+    pub(super) fn page_in_burst(&mut self, event: &FleetEvent, period: Duration) -> String {
         let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
-        restart_if_over(burst, event, period, grouping_window);
+        if event.time() - burst.start() >= period {
+            *burst = new_burst(event);
+        }
         burst.count = burst.count.saturating_add(1);
 
-        // A continued burst directly follows a large one, and shares a page from its first
-        // incident.
+        // A burst from before an upgrade can be continued, and then shares a page from its start.
         if burst.count <= OWN_PAGES_MAX && !burst.is_continued {
             return event_id(event);
         }
-        shared_page(burst, event, period, grouping_window)
+        shared_page(burst, event, period)
     }
 
     /// Finds or adds the burst of a severity, so the result is never `None`. The bursts stay sorted
     /// by severity.
-    fn burst_mut(&mut self, severity: i32) -> Option<&mut IncidentBurst> {
+    pub(crate) fn burst_mut(&mut self, severity: i32) -> Option<&mut IncidentBurst> {
         let at = match self.bursts.binary_search_by_key(&severity, |burst| burst.severity) {
             Ok(at) => at,
             Err(at) => {
@@ -118,41 +105,16 @@ impl Incidents {
     }
 }
 
-/// Starts a new burst with this event, if the period of the current burst is over.
-fn restart_if_over(
-    burst: &mut IncidentBurst,
-    event: &FleetEvent,
-    period: Duration,
-    grouping_window: GroupingWindow,
-) {
-    let age = event.time() - burst.start();
-    if age < period {
-        return;
-    }
-
-    let follows_large_burst = burst.count > OWN_PAGES_MAX && age < period.saturating_mul(2);
-    *burst = IncidentBurst {
-        severity: event.severity,
-        is_continued: grouping_window == GroupingWindow::WholeBurst && follows_large_burst,
-        ..IncidentBurst::default()
-    }
-    .with_start(event.time());
-}
-
 /// The key of the burst's shared page. The event starts a new page if none is open.
-fn shared_page(
-    burst: &mut IncidentBurst,
-    event: &FleetEvent,
-    period: Duration,
-    grouping_window: GroupingWindow,
-) -> String {
-    let is_closed = grouping_window == GroupingWindow::Brief && event.time() >= burst.page_until();
-    if burst.page.is_empty() || is_closed {
+fn shared_page(burst: &mut IncidentBurst, event: &FleetEvent, period: Duration) -> String {
+    if burst.page.is_empty() || event.time() >= burst.page_until() {
+        let window = GROUPING_WINDOW_MAX.min(period.divided_by(GROUPING_WINDOWS_PER_BURST));
         burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
-        if grouping_window == GroupingWindow::Brief {
-            let window = GROUPING_WINDOW_MAX.min(period.divided_by(GROUPING_WINDOWS_PER_BURST));
-            burst.set_page_until(event.time() + window);
-        }
+        burst.set_page_until(event.time() + window);
     }
     burst.page.clone()
+}
+
+pub(crate) fn new_burst(first: &FleetEvent) -> IncidentBurst {
+    IncidentBurst { severity: first.severity, ..IncidentBurst::default() }.with_start(first.time())
 }

@@ -72,8 +72,11 @@ impl ReplicatedCommand for AnnounceCa {
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
-        !before.has(Feature::AuditClasses)
-            || before.management.announced_ca != after.management.announced_ca
+        if !before.has(Feature::AuditClasses) {
+            return true;
+        }
+
+        before.management.announced_ca != after.management.announced_ca
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {

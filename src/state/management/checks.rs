@@ -275,14 +275,12 @@ impl<'a> Checks<'a> {
         Ok(())
     }
 
-    /// A cluster that logs users in here needs an OIDC client that exists and is linked to it. From
-    /// feature level 5, the login must also work.
+    /// A cluster that logs users in here needs an OIDC client that exists and is linked to it. The
+    /// login must also work.
     fn client(&self) -> Check {
         self.require_admin_access()?;
         let observation = self.observation()?;
-        if self.state.has(Feature::CompleteConditions) {
-            self.usable_login(observation)?;
-        }
+        self.usable_login(observation)?;
         if observation.issuer.is_empty() || !self.state.uses_current_issuer(observation) {
             return Ok(());
         }
@@ -300,6 +298,10 @@ impl<'a> Checks<'a> {
 
     /// Fails if nobody can log in, because of pachd's issuer, client secret or redirect URI.
     fn usable_login(&self, observation: &ClusterObservation) -> Check {
+        if !self.state.has(Feature::CompleteConditions) {
+            return Ok(());
+        }
+
         let fail =
             |cause: &str| Err(ConditionOutcome::Failed(format!("{cause}, so nobody can log in")));
         let had_login = !self.row.clients.is_empty() && !self.row.issuer.is_empty();

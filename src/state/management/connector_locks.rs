@@ -109,7 +109,7 @@ impl State {
     /// A leaver who has never signed in has another account at the first login, which a lagging server
     /// may admit. Only the ID of the entry can show that it is somebody else.
     fn may_be_reported_leaver(&self, account: AccountRef<'_>, email: &str) -> bool {
-        if self.has(Feature::ExactIdentities) && self.is_id_of_active_scim_user(account) {
+        if self.is_id_of_active_scim_user(account) {
             return false;
         }
         self.holders_of(email).iter().any(|holder| {

@@ -9,6 +9,7 @@ use muster_types::v1::IssuerChange;
 
 use super::reports::stored_form;
 use super::rotation::agent_name;
+use crate::level::Feature;
 use crate::time::DurationExt as _;
 use crate::{LogTime, State};
 
@@ -24,6 +25,10 @@ impl State {
     /// Updates the reporters, the deployment ID and the issuer of a cluster from the report that
     /// its agent has just sent or renewed.
     pub(super) fn follow_cluster(&mut self, id: &str) {
+        if !self.has(Feature::LastingEnrollments) {
+            return;
+        }
+
         let report = self.management.clusters.report(id);
         let Some(observation) = report.and_then(|report| report.observation.clone()) else {
             return;
@@ -105,6 +110,10 @@ impl State {
     /// Records that the cluster uses this server's issuer, so that a later change can be
     /// recognized.
     pub(super) fn note_current_issuer(&mut self, id: &str) {
+        if !self.has(Feature::LastingEnrollments) {
+            return;
+        }
+
         let Some(config) = self.identity.config() else { return };
         if self.management.clusters.get(id).is_some_and(|row| row.issuer != config.issuer) {
             self.management.clusters.modify(id, |row| row.issuer.clone_from(&config.issuer));

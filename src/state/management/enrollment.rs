@@ -145,16 +145,18 @@ impl Enrollment<'_> {
         self.token.as_ref().map(|token| id_of(&token.digest)).unwrap_or_default()
     }
 
-    /// Whether a token that was used before enrolls a registered cluster again. Below feature level
-    /// 4, such a repetition is treated like a first enrollment.
+    /// Whether a token that was used before enrolls a registered cluster again.
     fn repeats_token(&self, before: &State) -> bool {
-        before.has(Feature::Conditions)
-            && before.fleet.get(&self.command.id).is_some()
+        if !before.has(Feature::Conditions) {
+            return false;
+        }
+
+        before.fleet.get(&self.command.id).is_some()
             && self.token.as_ref().is_some_and(|token| token.uses > 0)
     }
 
     /// Checks who gives a registered cluster its first agent. That agent confirms the cluster's locks,
-    /// so from feature level 4 the role `licenseAdmin` is not enough. The caller needs an enrollment
+    /// so the role `licenseAdmin` is not enough. The caller needs an enrollment
     /// token, the secret of the cluster's pachd, or the permission of a `clusterAdmin`.
     fn check_first_agent(&self, state: &State, cluster: &Cluster) -> Result<(), Rejection> {
         let has_agent = state.management.clusters.get(&self.command.id).is_some();
@@ -216,10 +218,13 @@ impl Enrollment<'_> {
     /// A copy of a cluster has the secret of the original's agent, and would give the original its own
     /// addresses. An administrator can tell the two apart, but this server cannot.
     fn check_is_only_agent(&self, state: &State) -> Result<(), Rejection> {
+        if !state.has(Feature::AgentSettings) {
+            return Ok(());
+        }
+
         let is_unattended = self.command.by_agent || self.token.is_some();
         let row = state.management.clusters.get(&self.command.id);
-        if state.has(Feature::AgentSettings)
-            && is_unattended
+        if is_unattended
             && self.has_agent_secret(state)
             && row.is_some_and(|row| state.has_second_agent(row, state.time))
         {
@@ -395,18 +400,7 @@ impl Enrollment<'_> {
         let pachd_secret = &self.command.secret_digest;
         let agent_secret = &self.command.agent_secret_digest;
 
-        let own_registration =
-            state.enterprise.registration().filter(|registration| !registration.is_remote());
-        let is_id_of_this_server =
-            own_registration.is_some_and(|registration| registration.id == *id);
-        if state.has(Feature::Conditions) && is_id_of_this_server {
-            return Err(invalid("id", "it is that of an enterprise server"));
-        }
-        // The holder of a token must not get the attributes, and so the policies, of a deleted
-        // cluster by choosing its ID.
-        if self.token.is_some() && state.has(Feature::Conditions) {
-            state.fleet.deleted_attributes.remove(id.as_str());
-        }
+        self.claim_id(state)?;
 
         let registration = AddCluster {
             id: id.clone(),
@@ -425,6 +419,27 @@ impl Enrollment<'_> {
         registration.check_names(state)?;
         registration.execute(state, &self.caller)?;
         state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
+        Ok(())
+    }
+
+    /// Makes sure that a new cluster inherits nothing by the choice of its ID.
+    fn claim_id(&self, state: &mut State) -> Result<(), Rejection> {
+        if !state.has(Feature::Conditions) {
+            return Ok(());
+        }
+        let id = &self.command.id;
+        let own_registration =
+            state.enterprise.registration().filter(|registration| !registration.is_remote());
+        let is_id_of_this_server =
+            own_registration.is_some_and(|registration| registration.id == *id);
+        if is_id_of_this_server {
+            return Err(invalid("id", "it is that of an enterprise server"));
+        }
+        // The holder of a token must not get the attributes, and so the policies, of a deleted
+        // cluster by choosing its ID.
+        if self.token.is_some() {
+            state.fleet.deleted_attributes.remove(id.as_str());
+        }
         Ok(())
     }
 
@@ -499,7 +514,7 @@ impl Enrollment<'_> {
         }
 
         state.modify_managed(id, |cluster| cluster.clients = linked_ids);
-        if !clients.is_empty() && state.has(Feature::LastingEnrollments) {
+        if !clients.is_empty() {
             state.note_current_issuer(id);
         }
         Ok(())

@@ -5,6 +5,7 @@ use muster_log::{Beat, License, ManagedCluster, SyncReport};
 
 use super::Management;
 use crate::fleet::Cluster;
+use crate::level::{AppliedEntry, Feature};
 use crate::{LogTime, State};
 
 impl State {
@@ -60,9 +61,8 @@ impl Management {
         has_fetched_from_this_server || report.license == revision
     }
 
-    /// Runs after an accepted heartbeat, and notes that pachd has fetched the license. `time` is none
-    /// below `Feature::Conditions`, where the time is not stored.
-    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat, time: Option<LogTime>) {
+    /// Runs after an accepted heartbeat, and notes that pachd has fetched the license.
+    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat, entry: AppliedEntry) {
         let is_from_agent = heartbeat.report.is_some();
         if is_from_agent || self.clusters.get(&heartbeat.id).is_none() {
             return;
@@ -71,7 +71,9 @@ impl Management {
         let revision = self.counters.license_revision;
         self.clusters.modify(&heartbeat.id, |row| {
             row.fetched_license = revision;
-            row.set_pachd_seen(time.unwrap_or(LogTime::NEVER));
+            if entry.has(Feature::Conditions) {
+                row.set_pachd_seen(entry.time);
+            }
         });
     }
 }

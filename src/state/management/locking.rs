@@ -39,13 +39,7 @@ impl ReplicatedCommand for LockUser {
         if !self.reason.is_empty() {
             parts.push(self.reason.clone());
         }
-        if state.has(Feature::SuspendedTokens) {
-            let tokens = state.reusable_tokens_of(&self.user);
-            let clusters: Vec<&str> = tokens.iter().map(|token| token.cluster.as_str()).collect();
-            if !clusters.is_empty() {
-                parts.push(format!("ends the enrollment tokens for {}", clusters.join(", ")));
-            }
-        }
+        parts.extend(describe_ended_tokens(state, &self.user));
         if parts.is_empty() { None } else { Some(parts.join("; ")) }
     }
 
@@ -83,6 +77,18 @@ impl ReplicatedCommand for LockUser {
         let applied = state.enforce_lock(lock, person);
         Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..applied }))
     }
+}
+
+fn describe_ended_tokens(state: &State, user: &str) -> Option<String> {
+    if !state.has(Feature::SuspendedTokens) {
+        return None;
+    }
+    let tokens = state.reusable_tokens_of(user);
+    if tokens.is_empty() {
+        return None;
+    }
+    let clusters: Vec<&str> = tokens.iter().map(|token| token.cluster.as_str()).collect();
+    Some(format!("ends the enrollment tokens for {}", clusters.join(", ")))
 }
 
 impl State {
@@ -219,7 +225,7 @@ impl State {
     /// account here, and may give the address up instead.
     pub(crate) fn extend_lock(&mut self, user: &str, account: AccountId) {
         if !self.has(Feature::People) {
-            return self.extend_lock_to_anybody(user, account);
+            return self.extend_lock_at_level_4(user, account);
         }
         let Some(lock) = self.management.locks.of_address(user).next().cloned() else { return };
         if !lock.connector_id.is_empty() {
@@ -250,13 +256,7 @@ impl State {
         if self.management.locks.is_locked(name) || self.management.has_orphaned_lock(name) {
             return;
         }
-        let earlier_lock = self.management.locks.get(name).cloned();
-        if earlier_lock.is_none() && self.management.locks.make_room().is_err() {
-            return;
-        }
-
-        let earlier_lock = earlier_lock
-            .unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
+        let Some(earlier_lock) = self.management.locks.stored_or_new(name) else { return };
         // Agents tell a new lock from a repeated one by this time, so it must increase.
         let locked = until.max(earlier_lock.locked() + TICK);
         let lock = UserLock {

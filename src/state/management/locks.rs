@@ -2,7 +2,7 @@
 //!
 //! - A lock is *named after* one principal, `user:EMAIL`, which is its field `user`.
 //! - Its `spellings` are the person's further principals: the same address in another case, and
-//!   their other addresses. Agents revoke the tokens of all of these, and from feature level 5
+//!   their other addresses. Agents revoke the tokens of all of these, and
 //!   Muster refuses them too.
 //! - Its `accounts` are the person's IDs at connectors, which are refused with any address.
 //! - A lock is *active* until it is unlocked. An *ended* lock stays in the table, for the agents
@@ -188,6 +188,16 @@ impl Locks {
         };
         self.remove(&lock.user);
         Ok(())
+    }
+
+    /// A copy of the lock that is named after this principal, or an empty one for which the table
+    /// has room. None if the table is full of active locks.
+    pub(crate) fn stored_or_new(&mut self, name: &str) -> Option<UserLock> {
+        if let Some(stored) = self.get(name) {
+            return Some(stored.clone());
+        }
+        self.make_room().ok()?;
+        Some(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() })
     }
 
     pub(super) fn is_consistent(&self, newest_revision: u64) -> bool {

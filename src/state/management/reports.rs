@@ -2,7 +2,8 @@
 //!
 //! Each call of an agent carries a report. [`State::sync_record`] decides whether the call needs a
 //! log entry, and `RecordSyncs` applies that entry. An unchanged report is only *renewed*, which
-//! shows that the agent still runs. From feature level 4, the cluster's `Protection` holds the time
+//! shows that the agent still runs. The
+//! cluster's `Protection` holds the time
 //! of the last renewal and the conditions that have failed.
 //!
 //! The *observation* is the part of a report that says what the agent has read from pachd. The
@@ -28,6 +29,7 @@ use crate::access::AccessRule;
 use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::earlier_levels::management::observation_at_level_5;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::protection;
 use crate::secret::{self, cluster_secret_digest};
@@ -131,7 +133,7 @@ impl State {
             lost_locks: self.orphaned_locks_to_store(stored_report, locked_users, received.locks),
             ..SyncReport::default()
         };
-        // Replicas below feature level 4 do not know the further fields.
+
         if !self.has(Feature::Conditions) {
             return report;
         }
@@ -169,10 +171,7 @@ impl State {
         revision: u64,
     ) -> Vec<String> {
         let management = &self.management;
-        let mut stored_users: Vec<&String> = Vec::new();
-        if self.has(Feature::Conditions) {
-            stored_users.extend(management.orphaned_locks_in(stored));
-        }
+        let stored_users = self.lasting_orphaned_locks(stored);
         // The revision is at least 1, because 0 would mean that it is unknown.
         let reported_users = locked_users.iter().filter(|user| {
             check_user(user).is_ok() && management.is_lock_orphaned(user, revision.max(1))
@@ -187,37 +186,20 @@ impl State {
         within(LOST_LOCKS_BYTES_MAX, users.cloned())
     }
 
-    /// Converts an observation to its stored form, with only the fields that the feature level has.
+    /// Converts an observation to its stored form.
     fn observation_to_store(
         &self,
         observation: &v1::ClusterObservation,
         locks_revision: u64,
         secret: ClientSecret,
     ) -> ClusterObservation {
-        let mut record = observation_record(observation, locks_revision);
-        if self.has(Feature::CompleteConditions) {
-            record.has_wrong_client_secret = secret == ClientSecret::Wrong;
-            record.redirect_uri = stored_form(&observation.redirect_uri);
-            record.agent_instance = stored_form(&observation.agent_instance);
-            record.license_server = stored_form(&observation.license_server);
-            record.login_problem = stored_form(&observation.login_problem);
-        }
-        if self.has(Feature::AgentSettings) {
-            record.settings_problem =
-                sanitized(&observation.settings_problem, limits::AGENT_PROBLEM_BYTES_MAX);
-            record.enrolls_itself = observation.enrolls_itself;
-        }
-        if self.has(Feature::AnnouncedCa) {
-            record.ca_revision = observation.ca_revision;
-            record.ca_problem = stored_form(&observation.ca_problem);
-        }
-        if self.has(Feature::AccessReports) {
-            record.access = observation.access.as_ref().map(|reading| AccessReading {
-                digest: reading.digest,
-                read_at: reading.read_at,
-                request: reading.request,
-                problem: sanitized(&reading.problem, limits::AGENT_PROBLEM_BYTES_MAX),
-            });
+        let record = ClusterObservation {
+            locks: locks_revision,
+            has_wrong_client_secret: secret == ClientSecret::Wrong,
+            ..observation_record(observation)
+        };
+        if !self.has(Feature::AgentSettings) {
+            return observation_at_level_5(record, self.entry());
         }
         record
     }
@@ -266,6 +248,10 @@ impl State {
 
     /// Starts a new report period, and updates the failed conditions of the cluster.
     fn renew_report(&mut self, id: &str, progress: &[ConditionKind]) {
+        if !self.has(Feature::Conditions) {
+            return;
+        }
+
         let fresh = self.fresh_protection();
         let now = self.time;
         let Some(mut conditions) = self.reported_conditions(id, now) else { return };
@@ -295,10 +281,7 @@ impl State {
     }
 }
 
-fn observation_record(
-    observation: &v1::ClusterObservation,
-    locks_revision: u64,
-) -> ClusterObservation {
+fn observation_record(observation: &v1::ClusterObservation) -> ClusterObservation {
     let problem = |text: &str| sanitized(text, limits::AGENT_PROBLEM_BYTES_MAX);
     ClusterObservation {
         pachd_problem: problem(&observation.pachd_problem),
@@ -312,7 +295,20 @@ fn observation_record(
         license_expires: observation.license_expires,
         locks_problem: problem(&observation.locks_problem),
         policies_problem: problem(&observation.policies_problem),
-        locks: locks_revision,
+        redirect_uri: stored_form(&observation.redirect_uri),
+        agent_instance: stored_form(&observation.agent_instance),
+        license_server: stored_form(&observation.license_server),
+        login_problem: stored_form(&observation.login_problem),
+        ca_problem: stored_form(&observation.ca_problem),
+        settings_problem: problem(&observation.settings_problem),
+        enrolls_itself: observation.enrolls_itself,
+        ca_revision: observation.ca_revision,
+        access: observation.access.as_ref().map(|reading| AccessReading {
+            digest: reading.digest,
+            read_at: reading.read_at,
+            request: reading.request,
+            problem: problem(&reading.problem),
+        }),
         ..ClusterObservation::default()
     }
 }
@@ -374,12 +370,8 @@ impl ReplicatedCommand for RecordSyncs {
                 None => Vec::new(),
             };
             state.finish_rotation(id, *rotation);
-            if state.has(Feature::LastingEnrollments) {
-                state.follow_cluster(id);
-            }
-            if state.has(Feature::Conditions) {
-                state.renew_report(id, &progress);
-            }
+            state.follow_cluster(id);
+            state.renew_report(id, &progress);
         }
         Ok(DONE)
     }

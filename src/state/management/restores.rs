@@ -115,13 +115,11 @@ impl Management {
 }
 
 impl State {
-    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it. From feature
-    /// level 4, the orphaned locks in its report are kept, because no other cluster may know them.
+    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it. The orphaned
+    /// locks in its report are kept, because no other cluster may know them.
     pub(crate) fn remove_managed(&mut self, id: &str) {
-        if self.has(Feature::Conditions)
-            && let Some(report) = self.management.clusters.report(id)
-        {
-            let users = self.management.orphaned_locks_in(report).cloned().collect();
+        if let Some(report) = self.management.clusters.report(id) {
+            let users = self.lasting_orphaned_locks(report).into_iter().cloned().collect();
             self.management.keep_orphaned_locks(users);
         }
 
@@ -130,6 +128,14 @@ impl State {
         }
         self.management.clusters.remove(id);
         self.management.access_reports.remove(id);
+    }
+
+    /// The orphaned locks that outlast a report when it is replaced or deleted.
+    pub(super) fn lasting_orphaned_locks<'a>(&'a self, report: &'a SyncReport) -> Vec<&'a String> {
+        if !self.has(Feature::Conditions) {
+            return Vec::new();
+        }
+        self.management.orphaned_locks_in(report).collect()
     }
 
     /// Marks the time since the backup as discarded. The restore must have moved the time forward.
@@ -163,7 +169,7 @@ impl State {
     }
 
     /// Lets agents fetch the policies after a change. After a restore, the change also confirms the
-    /// policies. From feature level 4, the operator can prevent that with `keep_newer`, so that
+    /// policies. The operator can prevent that with `keep_newer`, so that
     /// agents keep their newer policies.
     pub(super) fn publish_policies(&mut self, keep_newer: bool) {
         self.management.next_revision(self.time);

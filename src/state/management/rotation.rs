@@ -4,6 +4,8 @@
 //! 2. The agent sends new secrets with `SubmitSecrets`. The previous secrets stay valid.
 //! 3. The agent gives the new secrets to pachd and reports that, which ends the previous secrets.
 
+use std::time::Duration;
+
 use muster_log::{
     Rejection, RejectionKind, RequestRotation, Rotation, SubmitSecrets, UpdateClient,
     UpdateCluster, reply,
@@ -17,7 +19,7 @@ use crate::monitoring::attributes::invalid;
 use crate::{State, limits, rejection, secret};
 
 /// How long the previous secrets outlast a rotation, for requests that pachd has started.
-const OVERLAP_SECONDS: u64 = 10;
+const OVERLAP: Duration = Duration::from_secs(10);
 
 impl ReplicatedCommand for RequestRotation {
     const ACCESS: AccessRule = ADMINISTRATOR;
@@ -160,7 +162,7 @@ impl State {
 
         for client in rotation.clients {
             if self.management.clusters.of_client(&client) == Some(id) {
-                let previous_secret_seconds = Some(OVERLAP_SECONDS);
+                let previous_secret_seconds = Some(OVERLAP.as_secs());
                 let update =
                     UpdateClient { id: client, previous_secret_seconds, ..UpdateClient::default() };
                 // The result is ignored, because the update changes only a time of an existing client.
@@ -169,7 +171,7 @@ impl State {
         }
 
         let now = self.time;
-        self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP_SECONDS));
+        self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP));
         self.modify_managed(id, |cluster| {
             cluster.rotation = None;
             cluster.set_rotated(now);

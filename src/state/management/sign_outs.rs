@@ -112,14 +112,15 @@ impl State {
             self.needs_sign_out(cluster, user) || (is_in_last_batch && !self.has_logged_in(user));
 
         if !is_outstanding {
-            None
-        } else if !self.provides_login_of(cluster) {
-            Some(SignOutDelay::OtherProvider)
-        } else if !self.has(Feature::ExactIdentities) {
-            Some(SignOutDelay::UpgradePending)
-        } else {
-            Some(SignOutDelay::Unconfirmed)
+            return None;
         }
+        if !self.provides_login_of(cluster) {
+            return Some(SignOutDelay::OtherProvider);
+        }
+        if !self.has(Feature::ExactIdentities) {
+            return Some(SignOutDelay::UpgradePending);
+        }
+        Some(SignOutDelay::Unconfirmed)
     }
 
     fn has_logged_in(&self, user: &UserName) -> bool {

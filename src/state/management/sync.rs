@@ -53,12 +53,9 @@ impl State {
     /// count, as a `licenseAdmin` can set it. The rejection is never `IdOrSecretInvalid`, whose
     /// text makes pachd disable its enterprise features.
     pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
-        // An agent that registered itself chose its own secret, so that secret proves no enrollment.
-        let is_enrolled =
-            !self.has(Feature::Conditions) || self.management.clusters.get(id).is_some();
         if let Some(cluster) = self.fleet.get(id)
             && !cluster.enterprise_server
-            && is_enrolled
+            && self.is_enrolled(id)
             && cluster.is_agent_secret(secret)
         {
             return Ok(cluster);
@@ -68,6 +65,14 @@ impl State {
             return Err(rejection::new(RejectionKind::Quarantined));
         }
         Err(rejection::new(RejectionKind::AgentUnknown))
+    }
+
+    /// An agent that registered itself chose its own secret, so that secret proves no enrollment.
+    fn is_enrolled(&self, id: &str) -> bool {
+        if !self.has(Feature::Conditions) {
+            return true;
+        }
+        self.management.clusters.get(id).is_some()
     }
 
     /// What is new for the agent of a cluster, or none if the cluster is unknown. Nothing is new if

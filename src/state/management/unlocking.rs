@@ -65,7 +65,7 @@ impl State {
     /// The active locks that an unlock of `name` ends:
     ///
     /// 1. The locks that are named after `name`.
-    /// 2. With `Feature::People`, also the locks that share an account with one of these, or with
+    /// 2. The locks that share an account with one of these, or with
     ///    the person whom `name` clearly identifies.
     pub fn locks_to_end(&self, name: &str) -> Vec<&UserLock> {
         let locks = &self.management.locks;
@@ -108,30 +108,17 @@ impl State {
     ///
     /// Returns none if no unlock is to be published, or if the table is full of active locks.
     fn stand_in_for_orphaned_lock(&mut self, name: &str) -> Option<UserLock> {
-        let is_reported_by_agent = self.management.has_orphaned_lock(name);
-        // Below feature level 4, an unlock ends only the locks that this server has.
-        if !self.has(Feature::Accounts) {
-            return None;
+        if !self.has(Feature::People) {
+            return self.stand_in_at_level_4(name);
         }
-        // Level 4 stores an unlock for any name. From level 5, an agent must have reported the lock.
-        if self.has(Feature::People) && !is_reported_by_agent {
+        if !self.management.has_orphaned_lock(name) {
             return None;
         }
 
-        let ended_lock = self.management.locks.get(name).cloned();
-        if ended_lock.is_none() {
-            self.management.locks.make_room().ok()?;
-        }
-
-        let mut lock = ended_lock
-            .unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
-        if is_reported_by_agent {
-            // With these times, agents treat the record like any other ended lock: they revoke the
-            // user's tokens a last time, and confirm the unlock.
-            lock.set_locked(self.time);
-            lock.set_id_tokens_until(self.time);
-        }
-        Some(lock)
+        // With these times, agents treat the record like any other ended lock: they revoke the
+        // user's tokens a last time, and confirm the unlock.
+        let lock = self.management.locks.stored_or_new(name)?;
+        Some(lock.with_locked(self.time).with_id_tokens_until(self.time))
     }
 
     /// Frees the address in `name` for its next owner. The former owner stays locked through their

@@ -8,18 +8,16 @@ use muster_log::{
     SetClusterAttributes, Silence, reply,
 };
 
+use super::sentences::format_seconds;
+use super::silences::windows::check_texts;
 use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, Fleet, cluster_unknown};
-use crate::level::Feature;
-use crate::monitoring::sentences::format_seconds;
-use crate::monitoring::silences::windows::check_texts;
 use crate::names::{NoteRule, check_visible};
-use crate::selector;
 use crate::time::{DurationExt as _, LogTime};
-use crate::{State, limits, rejection};
+use crate::{State, limits, rejection, selector};
 
 /// The attributes of a cluster that operators set. Clusters with the same ones may share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -379,11 +377,7 @@ impl ReplicatedCommand for SetClusterAttributes {
             changed.push((id, attributes));
         }
 
-        let description = if state.has(Feature::AttributedAudit) {
-            describe_change(self, state.time)
-        } else {
-            String::new()
-        };
+        let description = describe_change(self, state.time);
         if self.maintenance_until().is_some() {
             state.fleet.record_silences(&changed, caller.name());
         }

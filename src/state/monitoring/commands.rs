@@ -52,23 +52,14 @@ impl ReplicatedCommand for EvaluateFleet {
             state.fleet.monitoring.report_members(&self.members, now);
         }
 
-        let has_incidents = state.has(Feature::Incidents);
         state.fleet.start_windows(&self.occurrences, now);
         for id in &self.clusters {
-            if has_incidents {
-                state.fleet.evaluate(id, now);
-            } else {
-                state.fleet.evaluate_at_level_2(id, now);
-            }
+            state.fleet.evaluate(id, now);
         }
         state.fleet.end_windows(now);
         state.fleet.end_immediate_silences(&self.clusters, now);
 
-        if has_incidents {
-            state.evaluate_group();
-        } else {
-            state.evaluate_group_at_level_2();
-        }
+        state.evaluate_group();
         Ok(DONE)
     }
 }
@@ -79,9 +70,7 @@ impl Fleet {
         let Some(outage) = self.monitoring.outages.report_available(term, now) else { return };
         if is_first {
             self.all_changed();
-            if self.monitoring.has(Feature::YearOfHistory) {
-                self.monitoring.start_own_timeline();
-            }
+            self.monitoring.start_own_timeline();
         } else {
             self.monitoring.record_outage(outage, &self.counts);
         }
@@ -91,9 +80,7 @@ impl Fleet {
 impl Monitoring {
     /// A heartbeat is the evidence that the group is available.
     pub(crate) fn report_heartbeat(&mut self, counts: &ClusterCounts, now: LogTime) {
-        if self.has_incidents
-            && let Some(outage) = self.outages.report_heartbeat(now)
-        {
+        if let Some(outage) = self.outages.report_heartbeat(now) {
             self.record_outage(outage, counts);
         }
     }
@@ -174,11 +161,7 @@ impl ReplicatedCommand for DeclareOutage {
 
         outages.insert(&declared.region, Outage { start, end });
         state.fleet.monitoring.outages = outages;
-        if state.has(Feature::Timelines) {
-            state.fleet.excuse_absences(&declared.region, Outage { start, end });
-        } else if state.has(Feature::ExactDowntimes) {
-            state.fleet.excuse_downtimes(&declared.region, Outage { start, end });
-        }
+        state.fleet.excuse_absences(&declared.region, Outage { start, end });
         let event = FleetEvent {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),

@@ -34,11 +34,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use muster_log as log;
 use muster_log::record::Kind;
 use muster_log::{
-    DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords, GroupMemberState,
-    MonitoringRecord,
+    self as log, DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords,
+    GroupMemberState, MonitoringRecord,
 };
 
 use self::attributes::Attributes;
@@ -51,22 +50,18 @@ use self::silences::windows::MaintenanceWindows;
 use crate::earlier_levels::monitoring::level2::{Disruptions, EventWindows};
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::Incidents;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::{DurationExt as _, LogTime};
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
+
 pub struct Monitoring {
-    /// The group's feature level includes the monitoring of the fleet.
-    pub(crate) is_enabled: bool,
-    /// The group's feature level includes incidents.
-    pub(crate) has_incidents: bool,
-    level: u32,
+    pub(crate) level: u32,
     /// Zero stands for the default.
     grace: Duration,
-    outages: Outages,
+    pub(crate) outages: Outages,
     /// Shared, because the state is copied often.
     own_timeline: Option<Arc<Timeline>>,
     pub(crate) maintenance: MaintenanceWindows,
@@ -92,15 +87,13 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub(crate) fn enable(&mut self, level: u32) {
-        self.level = level;
-        self.is_enabled = true;
-        self.has_incidents = self.has(Feature::Incidents);
+    pub(crate) fn end_level_2(&mut self) {
+        self.disruptions = Disruptions::default();
+        self.event_windows = EventWindows::default();
+    }
 
-        if self.has_incidents {
-            self.disruptions = Disruptions::default();
-            self.event_windows = EventWindows::default();
-        }
+    pub(crate) fn entry(&self) -> AppliedEntry {
+        AppliedEntry { index: self.entry_index, time: self.entry_time, level: self.level }
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
@@ -113,7 +106,7 @@ impl Monitoring {
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.is_enabled
+        self.has(Feature::FleetMonitoring)
     }
 
     pub(crate) fn start_entry(&mut self, index: u64, time: LogTime) {
@@ -140,9 +133,9 @@ impl Monitoring {
 
     /// Records an event of the current entry.
     pub(crate) fn record_event(&mut self, event: FleetEvent) {
-        if self.has_incidents {
+        if self.has(Feature::Incidents) {
             self.recorded(event);
-        } else if self.is_enabled {
+        } else if self.has(Feature::FleetMonitoring) {
             let event = FleetEvent { index: self.entry_index, ..event }.with_time(self.entry_time);
             self.event_windows.record(&mut self.events, event);
         }
@@ -185,8 +178,6 @@ impl Monitoring {
 
     pub(crate) fn load(&mut self, record: MonitoringRecord) -> Result<(), StateLoadError> {
         *self = Monitoring {
-            is_enabled: self.is_enabled,
-            has_incidents: self.has_incidents,
             level: self.level,
             incidents: Incidents::default(),
             grace: Duration::from_millis(record.grace_ms),

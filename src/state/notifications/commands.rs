@@ -23,7 +23,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::incidents::{IncidentExt as _, Recipient};
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::severity_name;
 use crate::time::{LogTime, TICK};
@@ -72,9 +72,12 @@ impl ReplicatedCommand for SetReceiver {
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
+        if !before.has(Feature::AuditClasses) {
+            return true;
+        }
+
         let name = self.settings.as_ref().map_or("", |settings| &settings.name);
-        !before.has(Feature::AuditClasses)
-            || before.receivers.get(name) != after.receivers.get(name)
+        before.receivers.get(name) != after.receivers.get(name)
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -93,13 +96,11 @@ impl ReplicatedCommand for SetReceiver {
         let is_destination_new = has_new_destination(self, &receiver);
         let previous_addresses = addresses_of(&receiver).to_vec();
         receiver.settings = Some(settings.clone());
-        if previous_addresses != settings.email_to && state.has(Feature::SeparateDeliveries) {
+        if previous_addresses != settings.email_to {
             reset_recipients(state, &mut receiver, &previous_addresses);
         }
-        if state.has(Feature::Incidents) && is_destination_new {
-            // With a new ID, a message on its way to the previous destination is not recorded.
-            receiver.id = state.index;
-            state.fleet.monitoring.incidents.send_again(bit_of(&receiver));
+        if is_destination_new {
+            send_to_new_destination(state, &mut receiver);
         }
 
         if let Some(sealed) = &self.credentials_sealed {
@@ -191,6 +192,10 @@ fn reset_recipients(
     receiver: &mut ReceiverRecord,
     previous_addresses: &[String],
 ) {
+    if !state.has(Feature::SeparateDeliveries) {
+        return;
+    }
+
     receiver.id = state.index;
     receiver.set_failing_since(None);
     receiver.recipients.clear();
@@ -198,6 +203,15 @@ fn reset_recipients(
     receiver.results.clear();
 
     state.fleet.monitoring.incidents.move_recipients(previous_addresses, receiver);
+}
+
+fn send_to_new_destination(state: &mut State, receiver: &mut ReceiverRecord) {
+    if !state.has(Feature::Incidents) {
+        return;
+    }
+    // With a new ID, a message on its way to the previous destination is not recorded.
+    receiver.id = state.index;
+    state.fleet.monitoring.incidents.send_again(bit_of(receiver));
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
@@ -295,7 +309,7 @@ impl ReplicatedCommand for RecordDeliveries {
         state.receivers.insert(receiver);
 
         // A disabled receiver gets its incident in the same log entry, so readers see both together.
-        if self.disable && state.has(Feature::Incidents) {
+        if self.disable {
             state.evaluate_receivers();
         }
         Ok(DONE)
@@ -352,13 +366,12 @@ fn record_updates(
     recipient: Recipient,
     state: &mut State,
 ) {
-    let can_skip = state.has(Feature::SeparateDeliveries);
+    if !state.has(Feature::SeparateDeliveries) {
+        return state.fleet.monitoring.incidents.deliver_at_level_3(command, recipient);
+    }
+
     let incidents = &mut state.fleet.monitoring.incidents;
     for update in &command.delivered {
-        if update.is_skipped && !can_skip {
-            continue;
-        }
-
         incidents.deliver(update, recipient);
         if update.is_skipped
             && let Some(incident) = incidents.get(update.incident)
@@ -369,7 +382,7 @@ fn record_updates(
     }
 
     let has_given_up = command.failed.iter().any(|failed| failed.next().is_none());
-    if can_skip && has_given_up && receiver.skipped().is_none() {
+    if has_given_up && receiver.skipped().is_none() {
         receiver.set_skipped(state.time);
     }
 }
@@ -430,30 +443,45 @@ impl ReplicatedCommand for ReencryptReceiver {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
+        let receiver = state.receivers.require(&self.name)?.as_ref().clone();
+        let receiver = reencrypted(receiver, self, state.entry())?;
 
-        // One command replaces either the credentials, or the URLs, or the secrets of a webhook.
-        if state.has(Feature::Incidents) && !self.credentials_sealed.is_empty() {
-            state.receivers.insert(with_reencrypted_credentials(receiver, self)?);
-            return Ok(DONE);
-        }
-        if state.has(Feature::EncryptedReceiverUrls) && !self.urls.is_empty() {
-            state.receivers.insert(with_reencrypted_urls(receiver, self)?);
-            return Ok(DONE);
-        }
-
-        limits::check_encrypted("secret", &self.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
-        limits::check_size(
-            "previous_secret",
-            self.previous_secret_sealed.len(),
-            limits::ENCRYPTED_BYTES_MAX,
-        )?;
-
-        receiver.secret_sealed = self.secret_sealed.clone();
-        receiver.previous_secret_sealed = self.previous_secret_sealed.clone();
         state.receivers.insert(receiver);
         Ok(DONE)
     }
+}
+
+/// One command replaces either the credentials, or the URLs, or the secrets of a webhook.
+fn reencrypted(
+    receiver: ReceiverRecord,
+    command: &ReencryptReceiver,
+    entry: AppliedEntry,
+) -> Result<ReceiverRecord, Rejection> {
+    if !entry.has(Feature::EncryptedReceiverUrls) {
+        return with_reencrypted_secrets(receiver, command);
+    }
+    if !command.credentials_sealed.is_empty() {
+        with_reencrypted_credentials(receiver, command)
+    } else if !command.urls.is_empty() {
+        with_reencrypted_urls(receiver, command)
+    } else {
+        with_reencrypted_secrets(receiver, command)
+    }
+}
+
+fn with_reencrypted_secrets(
+    receiver: ReceiverRecord,
+    command: &ReencryptReceiver,
+) -> Result<ReceiverRecord, Rejection> {
+    let secret_sealed = command.secret_sealed.clone();
+    let previous_secret_sealed = command.previous_secret_sealed.clone();
+    limits::check_encrypted("secret", &secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
+    limits::check_size(
+        "previous_secret",
+        previous_secret_sealed.len(),
+        limits::ENCRYPTED_BYTES_MAX,
+    )?;
+    Ok(ReceiverRecord { secret_sealed, previous_secret_sealed, ..receiver })
 }
 
 fn with_reencrypted_credentials(

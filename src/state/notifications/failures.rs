@@ -23,6 +23,10 @@ impl State {
     /// Opens an incident for each receiver that misses notifications, and ends the incidents of all
     /// other receivers.
     pub(crate) fn evaluate_receivers(&mut self) {
+        if !self.has(Feature::Incidents) {
+            return;
+        }
+
         self.repeat_overdue_updates();
 
         let problems = self.failure_events();
@@ -82,20 +86,27 @@ impl State {
 
     /// The highest severity that the receiver has missed since it began to fail, and at least a warning.
     fn missed_severity(&self, receiver: &ReceiverRecord) -> Severity {
+        if !self.has(Feature::SeparateDeliveries) {
+            return Severity::Warning;
+        }
+
         let waiting = self.incidents().undelivered(bit_of(receiver));
         // The open incident about the receiver has the highest severity that was missed earlier.
         let failure = self.incidents().find_open(IncidentKind::Receiver, name_of(receiver));
         let mut missed = failure.into_iter().chain(waiting);
 
-        let is_critical = self.has(Feature::SeparateDeliveries)
-            && (receiver.skipped_severity() == Severity::Critical
-                || missed.any(|incident| incident.severity() == Severity::Critical));
+        let is_critical = receiver.skipped_severity() == Severity::Critical
+            || missed.any(|incident| incident.severity() == Severity::Critical);
         if is_critical { Severity::Critical } else { Severity::Warning }
     }
 
     /// Whether mail was skipped because the server refused its recipient.
     pub(super) fn has_undeliverable_mail(&self, receiver: &ReceiverRecord) -> bool {
-        self.has(Feature::RepeatedMail) && receiver.failed.iter().any(|mail| mail.is_undeliverable)
+        if !self.has(Feature::RepeatedMail) {
+            return false;
+        }
+
+        receiver.failed.iter().any(|mail| mail.is_undeliverable)
     }
 
     /// A new leader repeats refused mail, because a mail server that denies relaying may have refused

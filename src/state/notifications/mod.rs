@@ -132,11 +132,11 @@ enum UrlForm {
 
 impl UrlForm {
     fn of(state: &State) -> UrlForm {
-        if state.has(Feature::EncryptedReceiverUrls) {
-            UrlForm::PlainOrEncrypted
-        } else {
-            UrlForm::Plain
+        if !state.has(Feature::EncryptedReceiverUrls) {
+            return UrlForm::Plain;
         }
+
+        UrlForm::PlainOrEncrypted
     }
 }
 

@@ -19,11 +19,10 @@ pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
 /// only item is `None`, which stands for the whole receiver.
 pub fn recipients_of(receiver: &ReceiverRecord, state: &State) -> Vec<Option<u32>> {
     let count = addresses_of(receiver).len();
-    if count > 1 && state.has(Feature::SeparateDeliveries) {
-        (0..).take(count).map(Some).collect()
-    } else {
-        vec![None]
+    if count <= 1 || !state.has(Feature::SeparateDeliveries) {
+        return vec![None];
     }
+    (0..).take(count).map(Some).collect()
 }
 
 fn index(position: Option<u32>) -> Option<usize> {

@@ -137,8 +137,11 @@ fn syntax_error() -> Rejection {
 
 /// Fails as a release without [`Feature::NamedClusters`] does, unless the group has that feature.
 pub(crate) fn check_level(text: &str, state: &State) -> Result<(), Rejection> {
+    if state.has(Feature::NamedClusters) {
+        return Ok(());
+    }
     let names_clusters = Selector::parse(text).is_ok_and(|selector| selector.names_clusters());
-    if names_clusters && !state.has(Feature::NamedClusters) { Err(syntax_error()) } else { Ok(()) }
+    if names_clusters { Err(syntax_error()) } else { Ok(()) }
 }
 
 /// The selector without its terms about a key.

@@ -305,26 +305,19 @@ fn cluster_size_in_memory_is_limited() {
     assert!(size_of::<fleet::Cluster>() <= 144);
 }
 
-/// Calls the function directly: removing the license also deletes the clusters, so no command can
+/// Edits a snapshot: removing the license also deletes the clusters, so no command can
 /// cause this.
 #[test]
 fn d08_heartbeats_without_a_license_change_nothing() {
     let mut replica = ScriptReplica::default();
     replica.run_line("activate code=a expires=100");
     replica.run_line("add c1 grpc://c1:1650 secret=s");
-    let mut fleet = replica.state.fleet().clone();
-    let before = fleet.iter().next().map(|(_, cluster)| cluster.clone());
-    let Some(Kind::RecordHeartbeats(beats)) = command("heartbeat c1/s version=9.9.9").kind else {
-        unreachable!();
-    };
-    let outcome = fleet::record_heartbeat(
-        &mut fleet,
-        &StoredLicense::default(),
-        LogTime::from_micros(9),
-        &beats.beats[0],
-    );
-    assert_eq!(outcome, BeatOutcome::LicenseAbsent);
-    assert_eq!(fleet.iter().next().map(|(_, cluster)| cluster.clone()), before);
+    let mut records: Vec<_> = replica.state.records().collect();
+    records.retain(|it| !matches!(it.kind, Some(muster_log::record::Kind::License(_))));
+    replica.state = muster_state::State::from_records(records).unwrap();
+    let before = replica.state.fleet().get("c1").cloned();
+    assert_eq!(replica.run_line("heartbeat c1/s version=9.9.9"), "LICENSE_ABSENT license=None");
+    assert_eq!(replica.state.fleet().get("c1").cloned(), before);
 }
 
 /// Which of the secrets are valid for the cluster `a` after a script, and after loading the state.

@@ -117,7 +117,7 @@ fn at(second: u64) -> LogTime {
 #[test]
 fn every_grant_and_the_first_month_are_known_after_400_days() {
     let state = Years::new(2, limits::AUDIT_RECORDS_DEFAULT * 2 / 100).play();
-    let deleted = state.audit().deletions();
+    let deleted = state.audit_deletions();
     assert!(deleted.records_until > at(250 * DAY), "logins have filled the log");
     assert!(deleted.changes_until < at(DAY), "only the setup has expired");
 }
@@ -128,8 +128,7 @@ fn size_after_400_days() {
     for (percent, audit_records) in [(100, limits::AUDIT_RECORDS_DEFAULT), (1000, 150_000)] {
         let state = Years::new(percent, audit_records).play();
         let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
-        let complete =
-            state.time().as_micros() - state.audit().deletions().records_until.as_micros();
+        let complete = state.time().as_micros() - state.audit_deletions().records_until.as_micros();
         println!(
             "{percent} %: {} MB, {} audit records, all logins of {} days",
             bytes / 1_000_000,
@@ -159,13 +158,13 @@ fn the_upgrade_keeps_the_changes_that_are_still_there_and_admits_the_others() {
     replica.run_line("bind user:early debugger as=root");
     sign_in(&mut replica);
     replica.run_line("bind user:late debugger as=root");
-    let before = replica.state.audit().deletions();
+    let before = replica.state.audit_deletions();
     assert!(before.changes_until > LogTime::NEVER);
 
     replica.state.raise_level(level::NEWEST);
     sign_in(&mut replica);
     assert!(has_grant(&replica, "user:late"));
-    assert_eq!(replica.state.audit().deletions().changes_until, before.changes_until);
+    assert_eq!(replica.state.audit_deletions().changes_until, before.changes_until);
 }
 
 #[test]

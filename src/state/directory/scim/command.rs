@@ -123,7 +123,7 @@ fn store(
     );
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
-    } else if state.has(Feature::DirectoryCoverage) {
+    } else {
         state.follow_scim_rename(&command.connector_id, &resource, content);
     }
     if resource.content.as_ref() != Some(content) {

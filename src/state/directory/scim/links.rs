@@ -8,7 +8,7 @@ use crate::auth::user_name::UserName;
 use crate::directory::findings::{Source, is_absent, last_removed};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::{State, limits};
 
 /// The attribute of a SCIM user that matches an account, from the weakest to the strongest.
@@ -24,17 +24,16 @@ struct AccountNames<'a> {
     user_id: &'a str,
     email: &'a str,
     login_names: &'a [String],
-    /// Below feature level 7, every address of a SCIM user matches.
-    needs_primary_address: bool,
+    entry: AppliedEntry,
 }
 
 impl<'a> AccountNames<'a> {
-    fn of(state: &State, account: &'a Account) -> AccountNames<'a> {
+    fn of(entry: AppliedEntry, account: &'a Account) -> AccountNames<'a> {
         AccountNames {
             user_id: AccountRef::of_row(account).user_id,
             email: current_address(account).map_or("", |address| &address.email),
             login_names: &account.other_names,
-            needs_primary_address: state.has(Feature::ExactIdentities),
+            entry,
         }
     }
 
@@ -51,7 +50,7 @@ impl<'a> AccountNames<'a> {
             return Some(MatchedAttribute::UserName);
         }
         // The primary address is the first one. Others are often forwarded, or shared with colleagues.
-        let count = if self.needs_primary_address { 1 } else { usize::MAX };
+        let count = if self.entry.has(Feature::ExactIdentities) { 1 } else { usize::MAX };
         if content.emails.iter().take(count).any(|email| UserName::are_same(email, self.email)) {
             return Some(MatchedAttribute::Email);
         }
@@ -65,8 +64,9 @@ impl<'a> AccountNames<'a> {
         keys.extend(self.all().map(ScimKey::name));
 
         let users = keys.into_iter().flat_map(|key| table.find(ScimKind::User, key));
-        let users =
-            users.filter(|user| !self.needs_primary_address || self.matched_by(user).is_some());
+        let users = users.filter(|user| {
+            !self.entry.has(Feature::ExactIdentities) || self.matched_by(user).is_some()
+        });
         users.max_by_key(|user| (self.matched_by(user), is_active(user)))
     }
 
@@ -89,10 +89,10 @@ impl<'a> AccountNames<'a> {
 
 /// Whether `user` already existed when the account was removed, and shares only its address. Such a
 /// user, for example the leaver's second user for administration, must not bring the leaver back.
-fn is_leftover_of(state: &State, user: &ScimResource, account: &Account) -> bool {
+fn is_leftover_of(entry: AppliedEntry, user: &ScimResource, account: &Account) -> bool {
     is_absent(account)
         && user.created() < last_removed(account)
-        && AccountNames::of(state, account).matched_by(user) == Some(MatchedAttribute::Email)
+        && AccountNames::of(entry, account).matched_by(user) == Some(MatchedAttribute::Email)
 }
 
 fn is_active(user: &ScimResource) -> bool {
@@ -139,6 +139,10 @@ impl State {
         user: &ScimResource,
         new: &ScimContent,
     ) {
+        if !self.has(Feature::DirectoryCoverage) {
+            return;
+        }
+
         let old = content_of(user);
         let mut new_names: Vec<&String> =
             [&new.name].into_iter().chain(new.emails.first()).collect();
@@ -172,8 +176,8 @@ impl State {
             let key = AccountRef::of_row(account);
             if key.connector == connector
                 && !self.is_other_leaver(user, key)
-                && !is_leftover_of(self, user, account)
-                && AccountNames::of(self, account).moves_to(user, &table)
+                && !is_leftover_of(self.entry(), user, account)
+                && AccountNames::of(self.entry(), account).moves_to(user, &table)
             {
                 user_ids.push(key.user_id.to_owned());
             }
@@ -187,7 +191,7 @@ impl State {
     pub(crate) fn link_to_scim_user(&mut self, account: &Account) {
         let key = AccountRef::of_row(account);
         let table = self.scim_table(key.connector);
-        let names = AccountNames::of(self, account);
+        let names = AccountNames::of(self.entry(), account);
 
         if let Some(user) = names.best_match(&table)
             && !self.is_other_leaver(user, key)
@@ -201,14 +205,19 @@ impl State {
     /// Whether `user` is inactive and has the exact ID of another account. A name or an address that it
     /// shares with this account then has a new owner.
     fn is_other_leaver(&self, user: &ScimResource, key: AccountRef<'_>) -> bool {
+        if !self.has(Feature::ExactIdentities) {
+            return false;
+        }
+
         let owner = AccountRef { user_id: &content_of(user).external_id, ..key };
-        self.has(Feature::ExactIdentities)
-            && !is_active(user)
-            && owner != key
-            && self.stored_account(owner).is_some()
+        !is_active(user) && owner != key && self.stored_account(owner).is_some()
     }
 
     pub(crate) fn is_id_of_active_scim_user(&self, key: AccountRef<'_>) -> bool {
+        if !self.has(Feature::ExactIdentities) {
+            return false;
+        }
+
         let table = self.scim_table(key.connector);
         table.find(ScimKind::User, ScimKey::ExternalId(key.user_id.to_owned())).any(is_active)
     }
@@ -223,12 +232,8 @@ impl State {
 
     /// Whether a login with this account and address would belong to a deactivated user.
     pub(crate) fn is_deactivated(&self, key: AccountRef<'_>, email: &str) -> bool {
-        let names = AccountNames {
-            user_id: key.user_id,
-            email,
-            login_names: &[],
-            needs_primary_address: self.has(Feature::ExactIdentities),
-        };
+        let names =
+            AccountNames { user_id: key.user_id, email, login_names: &[], entry: self.entry() };
         names
             .best_match(&self.scim_table(key.connector))
             .is_some_and(|user| !is_active(user) && !self.is_other_leaver(user, key))

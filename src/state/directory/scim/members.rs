@@ -54,9 +54,7 @@ impl<'a> GroupChange<'a> {
             if !before.is_member(group, user.id) {
                 state.identity.directories.of_mut(connector).scim.add_member(group, user.id);
                 self.cancel_removal(state, user);
-                if state.has(Feature::DirectoryCoverage) {
-                    self.expire_outdated_sessions(state, user);
-                }
+                self.expire_outdated_sessions(state, user);
             }
         }
     }
@@ -87,6 +85,10 @@ impl<'a> GroupChange<'a> {
 
     /// A browser session answers logins without the identity provider, and so would withhold the group.
     fn expire_outdated_sessions(&self, state: &mut State, user: &ScimResource) {
+        if !state.has(Feature::DirectoryCoverage) {
+            return;
+        }
+
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
             let Some(account) = state.stored_account(AccountRef { connector, user_id }) else {

@@ -8,6 +8,7 @@ use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::reported_accounts::reported_id;
 use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
 use crate::management::locks::check_user;
 use crate::{State, limits, rejection};
@@ -66,5 +67,21 @@ impl ReplicatedCommand for AddReportedUsers {
             state.link_to_scim_user(&account);
         }
         Ok(DONE)
+    }
+}
+
+impl State {
+    /// Also signs the user out, and sends the remaining groups to the clusters.
+    pub(crate) fn take_groups_of_reported_at_level_6(&mut self, account: Account) {
+        for address in held_addresses(&account) {
+            let user = UserName::of_address(&address.email);
+            self.sign_out_of_clusters(
+                user.principal(),
+                self.time,
+                "the directory has taken a group",
+            );
+            self.publish_cluster_groups(user.principal(), &account.groups);
+        }
+        self.identity.sign_ins.accounts.set(account);
     }
 }

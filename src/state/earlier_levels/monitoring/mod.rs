@@ -2,4 +2,4 @@
 
 pub(crate) mod level2;
 pub(super) mod level7;
-mod level8;
+pub(crate) mod level8;

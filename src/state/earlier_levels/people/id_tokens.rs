@@ -2,11 +2,18 @@
 
 use muster_log::{Account, Grant};
 
+use crate::identity::accounts::AccountRef;
+use crate::identity::user::User;
+use crate::level::Feature;
 use crate::{State, limits};
 
 impl State {
-    pub(crate) fn record_token_at_level_4(&self, account: &mut Account, grant: &Grant) {
-        let mut tokens = self.application_tokens(account, grant);
+    pub(crate) fn record_id_token_at_level_4(&mut self, grant: &Grant) {
+        if !self.has(Feature::Accounts) {
+            return;
+        }
+        let mut account = self.account_or_new(AccountRef::of_grant(grant));
+        let mut tokens = self.application_tokens(&account, grant);
 
         // If there are too many clients to list, the token is recorded as if it were for a cluster.
         // A lock then withdraws the key anyway, so the times of earlier tokens are not needed.
@@ -17,5 +24,19 @@ impl State {
             account.set_cluster_token(self.time);
         }
         account.set_other_tokens(tokens);
+        self.identity.sign_ins.accounts.set(account);
+    }
+    pub(crate) fn note_lost_id_tokens_at_level_4(&mut self) {
+        if self.has(Feature::Accounts) {
+            self.identity.keys.note_unrecorded_tokens(self.time);
+        }
+    }
+    /// Includes every account that has used one of the user's addresses.
+    pub(crate) fn accounts_with_tokens_at_level_4(&self, user: &User) -> Vec<&Account> {
+        let may_name_user = |account: &&Account| {
+            user.has_account(AccountRef::of_row(account))
+                || account.addresses.iter().any(|address| user.has_email(&address.email))
+        };
+        self.identity.sign_ins.accounts.iter().filter(may_name_user).collect()
     }
 }

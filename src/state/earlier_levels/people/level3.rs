@@ -16,6 +16,7 @@ use crate::identity::IdentityState;
 use crate::identity::end_access::Ended;
 use crate::identity::grants::principal_of;
 use crate::identity::table::Row as _;
+use crate::level::Feature;
 use crate::{LogTime, State, limits};
 
 /// How many tokens of one spelling the log entry of a lock deletes. Further tokens become invalid
@@ -129,4 +130,13 @@ impl State {
         self.management.enrollment_tokens.retain(|it| !it.created_by.eq_ignore_ascii_case(user));
         ended
     }
+}
+
+/// Ends what exactly this name could exchange for a new token.
+pub(crate) fn end_logins_at_level_3(state: &mut State, subject: &str) -> TokensRemoved {
+    if !state.has(Feature::RevokedGrants) {
+        return TokensRemoved::default();
+    }
+    state.auth.logins.fail_finished(subject);
+    state.identity.revoke_user(subject, state.time)
 }

@@ -66,7 +66,7 @@ impl State {
 
     /// The user with any spelling of the principal `name`. Such searches are rare, so the tables
     /// have no index for them.
-    pub(crate) fn find_user_by_logins(&self, name: &str) -> User {
+    pub(crate) fn find_user_at_level_4(&self, name: &str) -> User {
         let Some(email) = UserName::address_in(name) else { return User::default() };
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| UserName::are_same(used.email, email)).collect();

@@ -45,7 +45,7 @@ impl State {
     /// Records a login or a refresh. The groups of the grant count only if the connector
     /// was asked for them just now. Otherwise they come from an earlier login, and could undo a
     /// later change.
-    pub(crate) fn record_user(&mut self, grant: &Grant, source: ClaimsSource) {
+    pub(crate) fn record_user_at_level_4(&mut self, grant: &Grant, source: ClaimsSource) {
         let Some(person) = &grant.person else { return };
         if person.email.is_empty() {
             return;
@@ -77,7 +77,7 @@ impl State {
 
     /// Extends the active lock of `user` to any account that has tried to log in with that address,
     /// and to the other addresses of that account.
-    pub(crate) fn extend_lock_to_anybody(&mut self, user: &str, account: AccountId) {
+    pub(crate) fn extend_lock_at_level_4(&mut self, user: &str, account: AccountId) {
         let Some(lock) = self.management.locks.get(user) else { return };
         let is_full = lock.accounts.len() >= limits::LOCK_ACCOUNTS_MAX;
         if lock.is_unlocked || is_full || lock.accounts.contains(&account) {
@@ -209,4 +209,20 @@ fn start_lock(state: &mut State, user: String, caller: &Principal) -> UserLock {
     state.record_change(FleetEventKind::UserLocked, &user, caller);
     let lock = UserLock { user, locked_by: caller.name().to_owned(), ..UserLock::default() };
     lock.with_locked(state.time).with_id_tokens_until(state.id_token_expiry(state.time))
+}
+
+impl State {
+    /// Level 4 stores an unlock for any name. Lower levels end only the locks that they have.
+    pub(crate) fn stand_in_at_level_4(&mut self, name: &str) -> Option<UserLock> {
+        if !self.has(Feature::Accounts) {
+            return None;
+        }
+        let is_reported_by_agent = self.management.has_orphaned_lock(name);
+        let mut lock = self.management.locks.stored_or_new(name)?;
+        if is_reported_by_agent {
+            lock.set_locked(self.time);
+            lock.set_id_tokens_until(self.time);
+        }
+        Some(lock)
+    }
 }

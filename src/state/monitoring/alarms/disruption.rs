@@ -8,11 +8,12 @@
 
 use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
+use super::alarm::Trouble;
+use super::majority::{Scope, Share, disruption_severity};
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::Trouble;
-use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::time::LogTime;
 
@@ -21,6 +22,10 @@ const ONLY_OTHER_TIERS: &str = "production works again, but most clusters still 
 impl Fleet {
     /// Starts the disruptions of absent clusters, and ends those that are over.
     pub(crate) fn update_disruptions(&mut self) {
+        if !self.monitoring.has(Feature::ElapsedDowntime) {
+            return self.update_disruptions_at_level_8(None);
+        }
+
         let mut shares = self.shares();
         let monitoring = &mut self.monitoring;
         // A region may have lost all its clusters.

@@ -20,10 +20,11 @@ use std::time::Duration;
 use muster_log::Downtime;
 use muster_types::component::Component;
 
+use super::alarm::{Alarm, Stage, Trouble};
+use super::recent_trouble::{Spell, total};
 use crate::fleet::Cluster;
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::{Alarm, Stage, Trouble};
-use crate::monitoring::alarms::recent_trouble::{Spell, total};
 use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::cluster_health::status::Status;
@@ -55,6 +56,10 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<Alarm> {
+        if !self.has(Feature::ElapsedDowntime) {
+            return self.evaluate_alarm_at_level_8(cluster, new, is_watched, now, next);
+        }
+
         let mut alarm = cluster.health.alarm();
         if new.liveness == Liveness::Up && !new.overdue {
             // Without an open incident, there is nothing to keep open.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use muster_log as log;
-use muster_log::{FleetEventKind, IncidentKind};
+use muster_log::{self as log, FleetEventKind, IncidentKind};
 use muster_types::component::Component;
 
+use super::alarm::Trouble;
 use crate::fleet::Cluster;
 use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::Trouble;
 use crate::monitoring::availability::timeline::Liveness;
 use crate::time::LogTime;
 
@@ -92,6 +92,10 @@ impl Monitoring {
 
     /// The troubles that have led to a confirmed outage.
     pub(crate) fn contributing_troubles(&self, cluster: &Cluster) -> Vec<Trouble> {
+        if !self.has(Feature::ElapsedDowntime) {
+            return self.contributing_troubles_at_level_8(cluster);
+        }
+
         let mut spells = self.recent_spells(cluster, self.now());
         spells.retain(|spell| !spell.is_settled);
         // A late heartbeat does not prepare anybody for the death of the agent.

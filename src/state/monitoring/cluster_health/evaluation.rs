@@ -11,15 +11,14 @@ use std::time::Duration;
 use muster_hooks::mutant;
 use muster_log::{ConditionKind, FleetEventKind, Severity};
 
+use super::record::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence};
+use super::status::Status;
+use crate::earlier_levels::monitoring::level2::heartbeats::interval_ms_at_level_2;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::alarms::alarm::Alarm;
 use crate::monitoring::availability::timeline::{CurrentDowntime, Liveness};
-use crate::monitoring::cluster_health::record::{
-    GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
-};
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::muster_health::own_outages::Outage;
 use crate::time::{DurationExt as _, LogTime, TICK};
@@ -70,12 +69,16 @@ pub struct Evaluation {
 
 impl Evaluation {
     /// Whether the cluster has a problem other than missing heartbeats.
-    fn has_other_problem(&self) -> bool {
+    pub(crate) fn has_other_problem(&self) -> bool {
         self.flapping
             || self.restarting
             || self.rejected
             || self.has_probe_warning
             || self.unprotected.is_some()
+    }
+
+    pub(crate) fn is_long_unheard(&self) -> bool {
+        self.status >= Status::Missing || self.overdue
     }
 }
 
@@ -90,7 +93,11 @@ impl Earliest {
         now >= time
     }
 
-    fn add(&mut self, time: Option<LogTime>) {
+    pub(crate) fn time(self) -> Option<LogTime> {
+        self.0
+    }
+
+    pub(crate) fn add(&mut self, time: Option<LogTime>) {
         self.0 = match (self.0, time) {
             (Some(earliest), Some(time)) => Some(earliest.min(time)),
             (earliest, time) => earliest.or(time),
@@ -102,60 +109,51 @@ impl Monitoring {
     /// Evaluates a cluster at `now`. Also returns when that must be repeated, if no heartbeat
     /// arrives and nothing else changes.
     pub fn evaluate(&self, cluster: &Cluster, now: LogTime) -> (Evaluation, Option<LogTime>) {
-        let health = &cluster.health;
+        if !self.has(Feature::Timelines) {
+            return self.evaluate_at_level_7(cluster, now);
+        }
         let mut next = Earliest::default();
-        let status = self.evaluate_status(cluster, now, &mut next);
         let maintenance_end = self.maintenance_end(cluster, now);
+
+        let mut new = self.evaluate_state(cluster, maintenance_end, now, &mut next);
+        self.evaluate_problems(cluster, &mut new, now, &mut next);
+        let is_muted = self.evaluate_silences(cluster, &mut new, now, &mut next);
+        self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
+
+        let is_watched = maintenance_end.is_none() && !is_muted;
+        new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
+        // The incident about a confirmed outage covers its changes.
+        new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
+
+        if new.alarm.is_some() || new.has_other_problem() {
+            new.has_incidents = is_watched;
+            next.add(maintenance_end);
+        }
+        new.alerted = new.alarm.is_some() && is_watched && new.is_long_unheard();
+        (new, next.time())
+    }
+
+    /// The start of an evaluation: what follows from the times of the heartbeats alone.
+    pub(crate) fn evaluate_state(
+        &self,
+        cluster: &Cluster,
+        maintenance_end: Option<LogTime>,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> Evaluation {
+        let health = &cluster.health;
+        let status = self.evaluate_status(cluster, now, next);
         let (flapping, flapping_end) = health.evaluate_flapping(self.flapping_span(cluster), now);
         next.add(flapping_end);
 
-        let in_maintenance = status >= Status::Late && maintenance_end.is_some();
-        let mut new = Evaluation {
-            status,
-            in_maintenance,
-            flapping,
-            liveness: health.timeline().liveness(),
-            ..Evaluation::default()
-        };
-        if in_maintenance {
+        let liveness = health.timeline().liveness();
+        let mut new = Evaluation { status, flapping, liveness, ..Evaluation::default() };
+        if status >= Status::Late && maintenance_end.is_some() {
+            new.in_maintenance = true;
             new.maintenance_absence = self.evaluate_maintenance_absence(cluster, now);
             next.add(maintenance_end);
         }
-
-        if !self.has_incidents {
-            let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
-            next.add(end);
-            return (Evaluation { alerted, ..new }, next.0);
-        }
-
-        self.evaluate_problems(cluster, &mut new, now, &mut next);
-        let is_muted = self.evaluate_silences(cluster, &mut new, now, &mut next);
-
-        let is_watched = maintenance_end.is_none() && !is_muted;
-        let needs_incident;
-        if self.has(Feature::Timelines) {
-            self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
-            new.alarm = if self.has(Feature::ElapsedDowntime) {
-                self.evaluate_alarm(cluster, &new, is_watched, now, &mut next)
-            } else {
-                self.evaluate_alarm_at_level_8(cluster, &new, is_watched, now, &mut next)
-            };
-            // The incident about a confirmed outage covers its changes.
-            new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
-            needs_incident = new.alarm.is_some();
-        } else {
-            new.downtime = health.downtime_at_level_7(new.status);
-            needs_incident = self.is_unheard(cluster, &new);
-        }
-
-        let has_problem = needs_incident || new.has_other_problem();
-        new.alerted =
-            needs_incident && is_watched && (new.status >= Status::Missing || new.overdue);
-        new.has_incidents = has_problem && is_watched;
-        if has_problem {
-            next.add(maintenance_end);
-        }
-        (new, next.0)
+        new
     }
 
     fn evaluate_timeline(
@@ -179,8 +177,8 @@ impl Monitoring {
         }
     }
 
-    /// Adds the problems that only groups with incidents know to the `new` evaluation.
-    fn evaluate_problems(
+    /// Adds the problems that the state of the cluster does not show to the `new` evaluation.
+    pub(crate) fn evaluate_problems(
         &self,
         cluster: &Cluster,
         new: &mut Evaluation,
@@ -242,7 +240,7 @@ impl Monitoring {
 
     /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
     pub(crate) fn restarts_until(&self, cluster: &Cluster) -> Option<LogTime> {
-        if cluster.report.is_some() || !self.has_incidents {
+        if cluster.report.is_some() || !self.has(Feature::Incidents) {
             return None;
         }
 
@@ -342,13 +340,12 @@ impl Monitoring {
     }
 
     pub(crate) fn absence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
-        let outages = self.excusing_outages(cluster, last_heartbeat);
-        let interval = self.interval(cluster);
-        if self.has_incidents {
-            Absence::new(last_heartbeat, interval, self.grace(), outages)
-        } else {
-            Absence::at_level_2(last_heartbeat, interval, self.grace(), outages)
+        if !self.has(Feature::Incidents) {
+            return self.absence_at_level_2(cluster, last_heartbeat);
         }
+
+        let outages = self.excusing_outages(cluster, last_heartbeat);
+        Absence::new(last_heartbeat, self.interval(cluster), self.grace(), outages)
     }
 
     pub(crate) fn excusing_outages(
@@ -357,7 +354,7 @@ impl Monitoring {
         last_heartbeat: LogTime,
     ) -> Vec<Outage> {
         let mut outages = self.outages.since(cluster.region(), last_heartbeat);
-        if self.has_incidents && !cluster.problem().is_empty() {
+        if !cluster.problem().is_empty() {
             // An outage is no excuse if the agent has reported since then that the cluster is down.
             outages.retain(|outage| outage.end > self.last_report(cluster));
         }
@@ -376,6 +373,10 @@ impl Monitoring {
 
     /// The expected time between two heartbeats in milliseconds, and where it comes from.
     pub fn interval_ms(&self, cluster: &Cluster) -> (u64, IntervalSource) {
+        if !self.has(Feature::Incidents) {
+            return interval_ms_at_level_2(cluster);
+        }
+
         let configured = cluster.attributes.as_ref().map_or(0, |it| it.interval_ms);
         let report = cluster.report.as_deref();
         let reported = report.map_or(0, |it| it.interval_ms);
@@ -383,14 +384,14 @@ impl Monitoring {
         if configured == 0 && reported == 0 {
             let (learned, source) = cluster.health.learned_interval_ms();
             // Only a crash loop makes pachd send more often than by default.
-            if learned < INTERVAL_DEFAULT_MS && self.has_incidents {
+            if learned < INTERVAL_DEFAULT_MS {
                 return (INTERVAL_DEFAULT_MS, IntervalSource::Default);
             }
             return (learned, source);
         }
 
         // An agent that follows the server adopts a shorter interval only after its next heartbeat.
-        let follows_server = report.is_some_and(|it| it.is_recommended) || !self.has_incidents;
+        let follows_server = report.is_some_and(|it| it.is_recommended);
         if configured == 0 || (follows_server && reported > configured) {
             (reported, IntervalSource::Reported)
         } else {

@@ -137,31 +137,15 @@ impl Monitoring {
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
         let settled = cluster.health.since + protection.period();
-        let fails_in_outages = |kind: ConditionKind| {
-            // A login that cannot start fails both a probe and the condition `client`. Likewise, a
-            // read-only database fails a probe, and refuses locks and policies.
-            let needs_writes = matches!(kind, ConditionKind::Locks | ConditionKind::Policies);
-            let has_reported_outage = !cluster.problem().is_empty() || status == Status::Recovering;
-            // The agent also reports a pachd without a license as down.
-            let is_license = kind == ConditionKind::License && self.has(Feature::Timelines);
-            let fails_with_probe = kind == ConditionKind::Client
-                || ((needs_writes || is_license) && has_reported_outage);
-            kind <= ConditionKind::Pachd || (fails_with_probe && self.has(Feature::Probes))
-        };
+        let has_reported_outage = !cluster.problem().is_empty() || status == Status::Recovering;
         let is_up = status < Status::Late && cluster.health.alarm().is_none();
         let can_be_cause = |kind: &ConditionKind| {
-            !fails_in_outages(*kind)
+            !self.fails_in_outages(*kind, has_reported_outage)
                 || current == Some(*kind)
                 || (is_up && next.has_come(settled, now))
         };
 
-        let mut lasting: Vec<&FailedCondition> =
-            protection.failures.iter().filter(|failure| failure.tolerated().is_zero()).collect();
-        if self.has(Feature::CompleteConditions) {
-            // A new failure comes first, then the current cause, and then the most basic one.
-            lasting
-                .sort_by_key(|failure| (!failure.is_unannounced, Some(failure.kind()) != current));
-        }
+        let lasting = self.lasting_failures(protection);
         let silent_agent = is_absent.then_some(ConditionKind::Agent);
         let mut causes =
             silent_agent.into_iter().chain(lasting.into_iter().map(FailedCondition::kind));
@@ -172,5 +156,34 @@ impl Monitoring {
             return current;
         }
         cause
+    }
+
+    /// Whether the condition fails as a mere consequence of an outage.
+    fn fails_in_outages(&self, kind: ConditionKind, has_reported_outage: bool) -> bool {
+        if !self.has(Feature::Timelines) {
+            return self.fails_in_outages_at_level_7(kind, has_reported_outage);
+        }
+        // A login that cannot start fails both a probe and the condition `client`.
+        if kind <= ConditionKind::Pachd || kind == ConditionKind::Client {
+            return true;
+        }
+        // A read-only database fails a probe, and refuses locks and policies. The agent also
+        // reports a pachd without a license as down.
+        has_reported_outage
+            && matches!(
+                kind,
+                ConditionKind::Locks | ConditionKind::Policies | ConditionKind::License
+            )
+    }
+
+    /// A new failure comes first, then the current cause, and then the most basic one.
+    fn lasting_failures<'p>(&self, protection: &'p Protection) -> Vec<&'p FailedCondition> {
+        let mut lasting: Vec<&FailedCondition> =
+            protection.failures.iter().filter(|failure| failure.tolerated().is_zero()).collect();
+        if !self.has(Feature::CompleteConditions) {
+            return lasting;
+        }
+        lasting.sort_by_key(|failure| (!failure.is_unannounced, failure.kind != protection.cause));
+        lasting
     }
 }

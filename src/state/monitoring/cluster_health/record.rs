@@ -258,6 +258,21 @@ impl ClusterHealth {
         }
     }
 
+    /// After a heartbeat without a problem.
+    pub(crate) fn note_working(&mut self, now: LogTime) {
+        self.change_irregular(|it| it.available_until = LogTime::NEVER);
+        let status = match self.status {
+            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
+            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
+        };
+        self.set_status(status, now);
+
+        self.alerted = false;
+        self.in_maintenance = false;
+        self.notified = false;
+        self.overdue = false;
+    }
+
     /// Whether problems start and end too often, and when that must be evaluated again. Flapping
     /// starts with six changes within `span`, and ends with two.
     pub(crate) fn evaluate_flapping(

@@ -3,8 +3,6 @@
 //! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded once:
 //! as the update of an incident if it opens, escalates or resolves one, and otherwise on its own.
 
-use std::sync::Arc;
-
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
@@ -12,9 +10,9 @@ use crate::incidents::{CLUSTER_KINDS, closure, resolution};
 use crate::level::Feature;
 use crate::management::conditions;
 use crate::monitoring::alarms::alarm::{Alarm, Stage};
-use crate::monitoring::attributes::Attributes;
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::time::LogTime;
@@ -32,41 +30,42 @@ impl Fleet {
     /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem that an
     /// incident names, even if the health stays the same.
     pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
+        if !self.monitoring.has(Feature::Timelines) {
+            return self.record_arrival_at_level_7(id, arrival);
+        }
+
         self.update_health(id, arrival, self.monitoring.now());
     }
 
     fn update_health(&mut self, id: &str, arrival: Option<FleetEvent>, now: LogTime) {
-        let has_timelines = self.monitoring.has(Feature::Timelines);
+        if !self.monitoring.has(Feature::Timelines) {
+            return self.update_health_at_level_7(id, now);
+        }
         let Some(cluster) = self.get(id) else { return };
         let old = cluster.health.evaluation();
-        // The alarm follows from the timeline, so that comes first.
-        if has_timelines {
-            self.record_liveness(id, self.monitoring.liveness(cluster, now), now);
-        }
 
+        // The alarm follows from the timeline, so that comes first.
+        self.record_liveness(id, self.monitoring.liveness(cluster, now), now);
         let Some(cluster) = self.get(id) else { return };
         let (new, _) = self.monitoring.evaluate(cluster, now);
-        let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
-        let unmuted = unmuted.cloned().map(Attributes::unmuted);
+
         if new.stores_muting {
             self.store_muting(id);
         }
-        if has_timelines {
-            self.modify(id, |cluster| cluster.health.apply(new, now));
-        } else {
-            self.apply_at_level_7(id, new, now);
-        }
-
+        self.modify(id, |cluster| cluster.health.apply(new, now));
         self.follow_alarm(id, old.alarm, new.alarm, now);
+        self.record_facts(id, arrival, old);
+        if new.ends_muting {
+            self.end_muting(id);
+        }
+    }
 
+    /// Records how the health of a cluster differs from the `old` one, and updates its incidents.
+    pub(crate) fn record_facts(&mut self, id: &str, arrival: Option<FleetEvent>, old: Evaluation) {
+        let Some(cluster) = self.get(id) else { return };
         let mut facts = Vec::from_iter(arrival);
-        if let Some(cluster) = self.get(id) {
-            facts.extend(self.monitoring.facts(id, cluster, old));
-        }
+        facts.extend(self.monitoring.facts(id, cluster, old));
         self.update_incidents(id, facts);
-        if let Some(attributes) = unmuted {
-            self.set_attributes(id, Arc::new(attributes), "", "unmuted, as the time is over");
-        }
     }
 
     /// Acts on a change of the alarm. This precedes the cluster's incident, which may share the page of
@@ -76,10 +75,7 @@ impl Fleet {
         let newly_confirmed =
             if old.as_ref().is_some_and(is_paging) { None } else { new.filter(is_paging) };
         if !self.monitoring.has(Feature::ElapsedDowntime) {
-            if newly_confirmed.is_some() {
-                self.update_disruptions_at_level_8(Some(id));
-            }
-            return;
+            return self.follow_alarm_at_level_8(id, newly_confirmed);
         }
 
         if let Some(alarm) = newly_confirmed {
@@ -99,12 +95,12 @@ impl Fleet {
     /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
     /// changes an incident is the event of that change.
     pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
-        if !self.monitoring.has_incidents {
+        if !self.monitoring.has(Feature::Incidents) {
             return;
         }
         let Some((id, cluster)) = self.get_shared(id) else { return };
 
-        self.monitoring.update_incidents(&id, &cluster, facts);
+        self.monitoring.update_each_incident(&id, &cluster, facts);
         let is_open = |kind| self.monitoring.incidents.find_open(kind, &id).is_some();
         let has_incidents = CLUSTER_KINDS.into_iter().any(is_open);
         if has_incidents != cluster.health.has_incidents {
@@ -177,9 +173,7 @@ impl Monitoring {
         let unreachable =
             self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
         let cause = self.cause(cluster, self.now());
-        let reason = if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() };
-        let quotes_last_problem = reason.is_empty() && self.has(Feature::ElapsedDowntime);
-        let last_problem = if quotes_last_problem { self.last_problem(cluster) } else { None };
+        let (reason, last_problem) = self.reported_problems(cluster, &cause);
         // The heartbeats that have reported that problem are not missing.
         let last_seen =
             if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
@@ -197,34 +191,23 @@ impl Monitoring {
         event.with_duration(self.now() - last_seen)
     }
 
-    /// The type and severity of the cluster's problem for this kind of incident, if it has one.
-    pub(crate) fn problem(
+    /// The current problem of a cluster. Without one, also what its agent has reported last.
+    fn reported_problems<'c>(
         &self,
-        kind: IncidentKind,
-        id: &str,
-        cluster: &Cluster,
-    ) -> Option<(FleetEventKind, Severity)> {
-        use FleetEventKind as Event;
-        let health = &cluster.health;
-        let loss = loss_severity(cluster.tier());
-        let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
-
-        if kind == IncidentKind::ClusterFlapping {
-            warning(health.flapping, Event::ClusterFlappingStarted)
-        } else if kind == IncidentKind::ClusterRestarting {
-            warning(health.restarting, Event::ClusterRestarting)
-        } else if kind == IncidentKind::ClusterRejected {
-            warning(health.rejected, Event::ClusterSecretRejected)
-        } else if kind == IncidentKind::ClusterProbeWarning {
-            warning(health.has_probe_warning, Event::ClusterProbeWarning)
-        } else if kind == IncidentKind::ClusterUnprotected {
-            health.unprotected().map(|_| (Event::ClusterUnprotected, loss))
+        cluster: &'c Cluster,
+        cause: &'c Cause,
+    ) -> (&'c str, Option<&'c str>) {
+        if !self.has(Feature::ElapsedDowntime) {
+            return (self.reported_problem_at_level_8(cluster, cause), None);
+        }
+        if cause.problem.is_empty() {
+            ("", self.last_problem(cluster))
         } else {
-            self.unheard_problem(id, cluster)
+            (&cause.problem, None)
         }
     }
 
-    fn update_incidents(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
+    fn update_each_incident(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
         let silenced_by = self.silenced_by(cluster, self.now());
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
@@ -247,10 +230,11 @@ impl Monitoring {
         }
 
         for kind in CLUSTER_KINDS {
-            if kind == IncidentKind::ClusterUnheard && self.has(Feature::Timelines) {
+            if kind == IncidentKind::ClusterUnheard {
                 self.update_alarm_incident(id, cluster, silenced_by.is_some(), &mut facts);
             } else {
-                self.update_incident(kind, id, cluster, silenced_by, &mut facts);
+                let problem = problem_of(kind, cluster);
+                self.update_incident(kind, id, cluster, problem, silenced_by.is_some(), &mut facts);
             }
         }
 
@@ -265,17 +249,17 @@ impl Monitoring {
 
     /// Opens, escalates or resolves the incident of one kind. If one of the `facts` describes that
     /// change, it is removed and becomes the event of the update.
-    fn update_incident(
+    pub(crate) fn update_incident(
         &mut self,
         kind: IncidentKind,
         id: &str,
         cluster: &Cluster,
-        silenced_by: Option<&str>,
+        problem: Option<(FleetEventKind, Severity)>,
+        is_silenced: bool,
         facts: &mut Vec<FleetEvent>,
     ) {
-        let problem = self.problem(kind, id, cluster);
         if let Some((problem_kind, severity)) = problem
-            && silenced_by.is_none()
+            && !is_silenced
         {
             if self.incidents.is_news(kind, id, problem_kind, severity) {
                 let fact = take(facts, &[problem_kind])
@@ -373,4 +357,22 @@ fn ending_of(kind: IncidentKind) -> Ending {
 /// Removes and returns the first fact that has one of these kinds.
 pub(crate) fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
     facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
+}
+
+/// The type and severity of the cluster's problem for a kind of incident that needs no alarm.
+fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, Severity)> {
+    use FleetEventKind as Event;
+    let health = &cluster.health;
+    let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
+    if kind == IncidentKind::ClusterFlapping {
+        warning(health.flapping, Event::ClusterFlappingStarted)
+    } else if kind == IncidentKind::ClusterRestarting {
+        warning(health.restarting, Event::ClusterRestarting)
+    } else if kind == IncidentKind::ClusterRejected {
+        warning(health.rejected, Event::ClusterSecretRejected)
+    } else if kind == IncidentKind::ClusterProbeWarning {
+        warning(health.has_probe_warning, Event::ClusterProbeWarning)
+    } else {
+        health.unprotected().map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier())))
+    }
 }

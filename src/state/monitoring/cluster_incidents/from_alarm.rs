@@ -8,6 +8,7 @@ use muster_types::component::Component;
 
 use super::facts::take;
 use crate::fleet::Cluster;
+use crate::incidents::changes::Start;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
 use crate::level::Feature;
 use crate::monitoring::alarms::alarm::{Alarm, Trouble};
@@ -27,6 +28,10 @@ impl Monitoring {
         is_silenced: bool,
         facts: &mut Vec<FleetEvent>,
     ) {
+        if !self.has(Feature::Timelines) {
+            return self.update_unheard_incident_at_level_7(id, cluster, is_silenced, facts);
+        }
+
         match cluster.health.alarm() {
             Some(alarm) if !is_silenced => self.raise_alarm(id, cluster, alarm, facts),
             Some(_) | None => self.end_alarm(id, cluster, facts),
@@ -50,7 +55,10 @@ impl Monitoring {
         if notifies {
             let fact = take(facts, &[problem.kind()]).unwrap_or(problem);
             let event = FleetEvent { severity: alarm.severity(cluster.tier()).into(), ..fact };
-            self.raise_again(INCIDENT, id, event, Some(cluster), is_new_trouble);
+            let shared_page = self.shared_page(cluster, &event, is_new_trouble);
+            let start =
+                Start { cluster: Some(cluster), has_new_trouble: is_new_trouble, shared_page };
+            self.raise_again(INCIDENT, id, event, start);
             self.note_troubles(id, cluster, alarm);
         } else if let Some(incident) = &open
             && !is_up
@@ -69,9 +77,42 @@ impl Monitoring {
         }
     }
 
+    fn shared_page(
+        &self,
+        cluster: &Cluster,
+        event: &FleetEvent,
+        is_new_trouble: bool,
+    ) -> Option<String> {
+        if !self.has(Feature::ElapsedDowntime) {
+            return self.disruption_page_at_level_8(cluster, event, is_new_trouble);
+        }
+        self.disruption_page(cluster, event.severity())
+    }
+
+    /// The event that opens or escalates the incident.
+    fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
+        let mut event = self.outage_fact(id, cluster);
+        event.set_severity(alarm.severity(cluster.tier()));
+        if !self.has(Feature::ElapsedDowntime) {
+            return event;
+        }
+
+        let health = &cluster.health;
+        if event.kind() == Kind::ClusterDown && health.timeline().liveness() == Liveness::Absent {
+            // Short absences have added up, and nobody has reported that the cluster is down.
+            event = FleetEvent {
+                kind: Kind::ClusterMissing.into(),
+                current: Status::Missing.name().to_owned(),
+                severity: event.severity,
+                ..self.fact(Kind::ClusterLate, id, cluster, health.status)
+            };
+        }
+        event.with_time(self.now())
+    }
+
     /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
     /// `ClusterLost` whatever the cause is.
-    fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
+    fn outage_fact(&self, id: &str, cluster: &Cluster) -> FleetEvent {
         let health = &cluster.health;
         let is_down = matches!(health.timeline().liveness(), Liveness::Down(_));
         let kind = match health.status {
@@ -83,22 +124,12 @@ impl Monitoring {
         };
 
         let mut event = self.fact(kind, id, cluster, health.status);
-        let is_absent = health.timeline().liveness() == Liveness::Absent;
-        if kind == Kind::ClusterDown && is_absent && self.has(Feature::ElapsedDowntime) {
-            // Short absences have added up, and nobody has reported that the cluster is down.
-            event = self.fact(Kind::ClusterLate, id, cluster, health.status);
-            event.set_kind(Kind::ClusterMissing);
-            Status::Missing.name().clone_into(&mut event.current);
-        } else if kind == Kind::ClusterDown {
+        if kind == Kind::ClusterDown {
             let last_failure = health.timeline().last_failure().map_or("", |it| &it.problem);
             let reason = if is_down { cluster.problem() } else { last_failure };
             reason.clone_into(&mut event.reason);
             "DOWN".clone_into(&mut event.current);
         }
-        if self.has(Feature::ElapsedDowntime) {
-            event.set_time(self.now());
-        }
-        event.set_severity(alarm.severity(cluster.tier()));
         event
     }
 
@@ -107,13 +138,7 @@ impl Monitoring {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
         if incident.troubles.is_empty() && alarm.is_confirmed() {
-            if self.has(Feature::ElapsedDowntime) {
-                names.extend(self.contributing_troubles(cluster).into_iter().map(Trouble::name));
-            } else {
-                names.extend(
-                    self.recent_failures_at_level_8(cluster).iter().map(|it| it.component.name()),
-                );
-            }
+            names.extend(self.contributing_troubles(cluster).into_iter().map(Trouble::name));
         }
         self.incidents.add_troubles(incident.id, names);
     }

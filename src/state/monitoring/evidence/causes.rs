@@ -20,10 +20,15 @@ pub(crate) struct Cause {
 impl Monitoring {
     /// Whether heartbeats have stopped, so that the last report of the agent is outdated.
     pub fn is_absent(&self, cluster: &Cluster, now: LogTime) -> bool {
-        if self.has(Feature::Timelines) && !cluster.health.is_locked_out() {
-            return self.liveness(cluster, now).is_unknown();
+        if !self.has(Feature::Timelines) {
+            return self.is_absent_at_level_7(cluster, now);
         }
-        self.report_absence(cluster).status(now) >= Status::Late
+
+        // Such a cluster counts as down even without heartbeats.
+        if cluster.health.is_locked_out() {
+            return self.report_absence(cluster).status(now) >= Status::Late;
+        }
+        self.liveness(cluster, now).is_unknown()
     }
 
     /// The last problem of an agent that has fallen silent may be over.

@@ -18,7 +18,6 @@ use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::counts::CountedBy;
 use crate::monitoring::cluster_health::record::GapKind;
 use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::secret;
@@ -68,9 +67,7 @@ impl Monitoring {
             return self.complete_pachd_heartbeat(cluster, heartbeat, now);
         };
 
-        if self.has(Feature::Timelines)
-            && let Some(report) = self.correct_report(cluster, report, now)
-        {
+        if let Some(report) = self.correct_report(cluster, report, now) {
             let corrected = Beat { report: Some(report.clone()), ..heartbeat.clone() };
             let merged = complete_agent_heartbeat(cluster, &corrected, &report, now);
             return Cow::Owned(merged.into_owned());
@@ -120,13 +117,6 @@ impl Monitoring {
         heartbeat: &Beat,
         now: LogTime,
     ) -> Option<Box<HeartbeatChange>> {
-        if !self.is_enabled {
-            let before = cluster.counted_by();
-            cluster.health.status = Status::Healthy;
-            let has_changed = before.status != Status::Healthy;
-            return has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)));
-        }
-
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let mut change = None;
         let mut is_faster = false;
@@ -141,7 +131,7 @@ impl Monitoring {
             let before = cluster.counted_by();
             let interval = self.interval(cluster);
             change = self.observe_change(cluster, heartbeat, now, before);
-            is_faster = self.has_incidents && self.interval(cluster) < interval;
+            is_faster = self.has(Feature::Incidents) && self.interval(cluster) < interval;
         }
 
         if is_faster {
@@ -178,9 +168,11 @@ impl Monitoring {
 
     /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.
     fn is_unsettled(&self, cluster: &Cluster) -> bool {
-        let health = &cluster.health;
-        self.has(Feature::Timelines)
-            && (health.timeline().liveness() != Liveness::Up || health.alarm().is_some())
+        if !self.has(Feature::Timelines) {
+            return false;
+        }
+
+        cluster.health.timeline().liveness() != Liveness::Up || cluster.health.alarm().is_some()
     }
 
     /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
@@ -268,7 +260,7 @@ impl Monitoring {
         if cluster.last_heartbeat == LogTime::NEVER {
             cluster.health.set_status(Status::Healthy, now);
             cluster.health.overdue = false;
-            if self.has_incidents {
+            if self.has(Feature::Incidents) {
                 cluster.health.alerted = false;
             }
         }
@@ -276,21 +268,11 @@ impl Monitoring {
 
     /// A heartbeat without a problem ends the absence of a cluster.
     fn observe_working(&self, cluster: &mut Cluster, now: LogTime) {
-        let health = &mut cluster.health;
-        health.change_irregular(|it| it.available_until = LogTime::NEVER);
-        let status = match health.status {
-            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
-            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
-        };
-        health.set_status(status, now);
-
-        health.alerted = false;
-        health.in_maintenance = false;
-        health.notified = false;
-        health.overdue = false;
-        if self.has_incidents && !self.has(Feature::Timelines) {
-            health.update_downtime(now, now, now, &Cause::default());
+        if !self.has(Feature::Timelines) {
+            return self.observe_working_at_level_7(cluster, now);
         }
+
+        cluster.health.note_working(now);
     }
 }
 
@@ -321,7 +303,7 @@ fn complete_agent_heartbeat<'a>(
 }
 
 impl HeartbeatChange {
-    fn new(counted_by: CountedBy, cluster: &Cluster) -> HeartbeatChange {
+    pub(crate) fn new(counted_by: CountedBy, cluster: &Cluster) -> HeartbeatChange {
         let notified = cluster.health.notified;
         HeartbeatChange {
             counted_by,
@@ -341,13 +323,7 @@ impl Fleet {
         self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
 
         let fact = self.arrival_event(&id, &cluster, &change);
-        if self.monitoring.has(Feature::Timelines) {
-            self.evaluate_after_heartbeat(&id, fact);
-        } else if self.monitoring.has_incidents {
-            self.update_incidents(&id, fact.into_iter().collect());
-        } else if let Some(fact) = fact {
-            self.monitoring.record_at_level_2(fact);
-        }
+        self.evaluate_after_heartbeat(&id, fact);
 
         let event = |kind| cluster_event(kind, &id, &cluster);
         if let Some(previous) = change.version {
@@ -394,18 +370,14 @@ impl Fleet {
             severity: severity.into(),
             ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
         };
-        Some(event.with_duration(if self.monitoring.has_incidents {
-            change.absence
-        } else {
-            Duration::ZERO
-        }))
+        Some(event.with_duration(change.absence))
     }
 
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
     /// send such heartbeats, so the state changes only for a secret that the cluster had.
     pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
         let id = heartbeat.id.as_str();
-        if !self.monitoring.has_incidents {
+        if !self.monitoring.has(Feature::Incidents) {
             return self.record_rejection_at_level_2(id, now);
         }
         let Some(cluster) = self.get(id) else { return };

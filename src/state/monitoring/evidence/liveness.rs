@@ -35,8 +35,11 @@ impl Monitoring {
     /// Whether the last heartbeat came from pachd, although Muster expects those of an agent. An
     /// operator who removes the agent can end that by setting pachd's interval.
     fn is_pachd_ignored(&self, cluster: &Cluster) -> bool {
-        self.has(Feature::Timelines)
-            && cluster.health.agent_seen() != LogTime::NEVER
+        if !self.has(Feature::Timelines) {
+            return false;
+        }
+
+        cluster.health.agent_seen() != LogTime::NEVER
             && cluster.has_agent()
             && self.interval_ms(cluster).0 < INTERVAL_DEFAULT_MS
     }
@@ -155,6 +158,10 @@ impl Monitoring {
         report: &AgentReport,
         now: LogTime,
     ) -> Option<AgentReport> {
+        if !self.has(Feature::Timelines) {
+            return None;
+        }
+
         let mut corrected = None;
 
         let blames_muster = self.blames_own_outage(cluster, report, now);
@@ -231,6 +238,10 @@ impl Fleet {
 
     /// An absence that began in a declared outage is excused afterwards.
     pub(crate) fn excuse_absences(&mut self, region: &str, outage: Outage) {
+        if !self.monitoring.has(Feature::Timelines) {
+            return self.excuse_absences_at_level_7(region, outage);
+        }
+
         let affected = self.iter().filter(|(_, cluster)| {
             cluster.health.timeline().has_absence_in(outage)
                 && (region.is_empty() || cluster.region() == region)

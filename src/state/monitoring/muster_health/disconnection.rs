@@ -36,9 +36,7 @@ impl Monitoring {
 
     /// A heartbeat from a disconnected region shows that its clusters reach other replicas.
     pub(crate) fn report_heard(&mut self, region: &str) {
-        if self.has_incidents
-            && let Some(it) = self.disconnected_regions.iter_mut().find(|it| it.region == region)
-        {
+        if let Some(it) = self.disconnected_regions.iter_mut().find(|it| it.region == region) {
             it.is_heard = true;
         }
     }

@@ -58,25 +58,7 @@ impl ReplicatedCommand for RecordServerEvent {
             reason: self.expires_at.clone(),
             ..plain_event(self.kind(), *severity)
         };
-        let monitoring = &mut state.fleet.monitoring;
-        let incident = if monitoring.has_incidents { server_incident(self) } else { None };
-        match incident {
-            None => monitoring.record_event(event),
-            Some((kind, subject)) if self.severity() != Severity::None => {
-                let problem = FleetEvent { severity: self.severity, ..event };
-                monitoring.raise(kind, &subject, problem.clone(), None);
-                // Another date alone notifies nobody.
-                if let Some(incident) = monitoring.incidents.find_open(kind, &subject) {
-                    monitoring.incidents.note_problem(incident.id, problem);
-                }
-            }
-            Some((kind, subject)) => {
-                if let Some(incident) = monitoring.incidents.find_open(kind, &subject) {
-                    let event = resolution(incident, "the problem has ended");
-                    monitoring.resolve(kind, &subject, event);
-                }
-            }
-        }
+        state.fleet.monitoring.record_server_event(self, event);
         Ok(DONE)
     }
 }
@@ -99,6 +81,10 @@ impl State {
     /// Keeps the incidents that are not about one cluster equal to the problems.
     pub(crate) fn evaluate_group(&mut self) {
         use FleetEventKind::{RestoreConfirmed, RestoreQuarantined};
+        if !self.has(Feature::Incidents) {
+            return self.evaluate_group_at_level_2();
+        }
+
         let was_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
         let license = license_problem(self);
         let quota = quota_event(self, was_quota_near);
@@ -106,18 +92,12 @@ impl State {
             current: self.quarantine.witness().to_owned(),
             ..plain_event(RestoreQuarantined, Severity::Critical)
         });
-        let unregistered = (self.has(Feature::Conditions) && self.is_unregistered())
-            .then(|| plain_event(FleetEventKind::ServerUnregistered, Severity::Critical));
+        let unregistered = registration_problem(self);
 
-        if self.has(Feature::PlannedRestarts) {
-            self.fleet.monitoring.close_removed_regions();
-        }
-        if self.has(Feature::ElapsedDowntime) {
-            self.fleet.update_disruptions();
-            self.fleet.record_address_outage();
-        } else {
-            self.fleet.update_disruptions_at_level_8(None);
-        }
+        self.fleet.monitoring.close_removed_regions();
+        self.fleet.update_disruptions();
+        self.fleet.record_address_outage();
+
         let monitoring = &mut self.fleet.monitoring;
         monitoring.update_member_incidents();
         monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
@@ -144,6 +124,28 @@ impl Monitoring {
         &self.members
     }
 
+    /// A report with a severity opens or updates its incident, and one without resolves it.
+    fn record_server_event(&mut self, report: &RecordServerEvent, event: FleetEvent) {
+        if !self.has(Feature::Incidents) {
+            return self.record_event(event);
+        }
+        let Some((kind, subject)) = server_incident(report) else {
+            return self.record_event(event);
+        };
+
+        if report.severity() != Severity::None {
+            let problem = FleetEvent { severity: report.severity, ..event };
+            self.raise(kind, &subject, problem.clone(), None);
+            // Another date alone notifies nobody.
+            if let Some(incident) = self.incidents.find_open(kind, &subject) {
+                self.incidents.note_problem(incident.id, problem);
+            }
+        } else if let Some(incident) = self.incidents.find_open(kind, &subject) {
+            let end = resolution(incident, "the problem has ended");
+            self.resolve(kind, &subject, end);
+        }
+    }
+
     /// The reason of the `problem` is the end of the license, so another reason means another
     /// license, which gets a new incident.
     fn update_license_incident(&mut self, problem: Option<FleetEvent>) {
@@ -160,10 +162,12 @@ impl Monitoring {
 
     /// Stores the replicas of the group, and records what changed since the last report.
     pub(crate) fn report_members(&mut self, members: &[GroupMemberState], now: LogTime) {
-        let known = std::mem::replace(&mut self.members, members.to_vec());
-        if !self.has_incidents {
-            self.record_regions_at_level_2();
+        if !self.has(Feature::Incidents) {
+            return self.report_members_at_level_2(members, now);
         }
+
+        let known = std::mem::replace(&mut self.members, members.to_vec());
+
         self.update_disconnected_regions(now);
         if known.is_empty() {
             return;
@@ -179,7 +183,11 @@ impl Monitoring {
     }
 
     /// Records how a replica has changed since the `known` report.
-    fn record_member_changes(&mut self, member: &GroupMemberState, known: &[GroupMemberState]) {
+    pub(crate) fn record_member_changes(
+        &mut self,
+        member: &GroupMemberState,
+        known: &[GroupMemberState],
+    ) {
         let old = known.iter().find(|old| old.id == member.id);
         let was_voter = old.is_some_and(|old| old.votes);
 
@@ -188,9 +196,6 @@ impl Monitoring {
         }
         if member.votes && !was_voter {
             self.record_event(member_event(FleetEventKind::MemberPromoted, Severity::None, member));
-        }
-        if !self.has_incidents {
-            self.record_reachability_at_level_2(member, known);
         }
     }
 
@@ -208,6 +213,10 @@ impl Monitoring {
     }
 
     fn close_removed_regions(&mut self) {
+        if !self.has(Feature::PlannedRestarts) {
+            return;
+        }
+
         let open: Vec<_> =
             self.incidents.open_of(IncidentKind::RegionDisconnected).cloned().collect();
         for incident in open {
@@ -289,6 +298,13 @@ pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
         current: limit.to_string(),
         ..plain_event(FleetEventKind::QuotaNear, Severity::Warning)
     })
+}
+
+fn registration_problem(state: &State) -> Option<FleetEvent> {
+    if !state.has(Feature::Conditions) || !state.is_unregistered() {
+        return None;
+    }
+    Some(plain_event(FleetEventKind::ServerUnregistered, Severity::Critical))
 }
 
 /// The most urgent one of [`license_notices`], with the time of the end as its reason.

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log as log;
-use muster_log::{Downtime, DowntimeCause, IncidentKind};
+use muster_log::{self as log, Downtime, DowntimeCause, IncidentKind};
 use muster_types::component::Component;
 
+use super::own_outages::{GAP_MAX, Outage};
 use crate::fleet::Fleet;
 use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::availability::timeline::{Liveness, Timeline};
-use crate::monitoring::muster_health::own_outages::{GAP_MAX, Outage};
 use crate::time::LogTime;
 
 const PROBLEM: &str = "Muster was stopped or had no quorum";
@@ -33,6 +33,10 @@ impl Monitoring {
 
     /// Starts the timeline with the last evidence that the group is available, unless it has started.
     pub(crate) fn start_own_timeline(&mut self) {
+        if !self.has(Feature::YearOfHistory) {
+            return;
+        }
+
         let known_since = self.outages.available_until();
         if self.own_timeline.is_none() && known_since != LogTime::NEVER {
             self.own_timeline = Some(Arc::new(Timeline { known_since, ..Timeline::default() }));
@@ -55,6 +59,10 @@ impl Monitoring {
 impl Fleet {
     /// Counts Muster as down while its public address fails, and the clusters confirm that.
     pub(crate) fn record_address_outage(&mut self) {
+        if !self.monitoring.has(Feature::ElapsedDowntime) {
+            return;
+        }
+
         let start = self.address_outage_start();
         let now = self.monitoring.now();
         let Some(timeline) = &mut self.monitoring.own_timeline else { return };

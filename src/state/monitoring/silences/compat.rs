@@ -21,8 +21,7 @@ impl Monitoring {
             return;
         }
         if !self.has(Feature::IndependentSilences) {
-            self.apply_silence_fields_at_level_8(command, attributes);
-            return;
+            return self.apply_silence_fields_at_level_8(command, attributes);
         }
 
         let now = self.now();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, Silence};
 
 use crate::audit::command_records::sanitized;
+use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
@@ -64,13 +65,10 @@ impl Monitoring {
     /// The running immediate silences of a cluster, without its ID.
     pub fn immediate_silences(&self, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
         let Some(attributes) = &cluster.attributes else { return Vec::new() };
-        let mut silences = if self.has(Feature::IndependentSilences) {
-            attributes.silences.clone()
-        } else {
-            attributes.silences_at_level_8(now)
-        };
-        silences.retain(|it| it.is_running(now));
-        silences
+        if !self.has(Feature::IndependentSilences) {
+            return attributes.running_silences_at_level_8(now);
+        }
+        attributes.silences.iter().filter(|it| it.is_running(now)).cloned().collect()
     }
 
     /// Of the running silences that are no maintenance, the one that ends last.
@@ -116,15 +114,11 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> bool {
-        let attributes = cluster.attributes.as_deref();
-        let stored_end = attributes.map_or(LogTime::NEVER, |it| it.muted_until);
-        let has_expired = stored_end != LogTime::NEVER && next.has_come(stored_end, now);
         if !self.has(Feature::IndependentSilences) {
-            let maintenance_end = attributes.and_then(Attributes::unfinished_maintenance);
-            new.ends_silence = maintenance_end.is_some_and(|end| next.has_come(end, now));
-            new.ends_muting = has_expired;
-            return cluster.is_muted() && !has_expired;
+            return evaluate_silences_at_level_8(cluster, new, now, next);
         }
+        let attributes = cluster.attributes.as_deref();
+        next.add(attributes.map(|it| it.muted_until).filter(|end| *end > now));
 
         let immediate = attributes.map(|it| it.silences.as_slice()).unwrap_or_default();
         let first_end = immediate.iter().filter(|it| !it.is_endless()).map(Silence::end).min();
@@ -150,11 +144,16 @@ impl Fleet {
         self.modify(id, |cluster| cluster.attributes = Some(Arc::new(attributes)));
     }
 
+    pub(crate) fn end_muting(&mut self, id: &str) {
+        let Some(attributes) = self.get(id).and_then(|it| it.attributes.as_deref()) else { return };
+        let unmuted = Arc::new(attributes.clone().unmuted());
+        self.set_attributes(id, unmuted, "", "unmuted, as the time is over");
+    }
+
     /// Removes the immediate silences of these clusters whose time is over.
     pub(crate) fn end_immediate_silences(&mut self, ids: &[String], now: LogTime) {
         if !self.monitoring.has(Feature::IndependentSilences) {
-            self.end_maintenance_at_level_8(ids, now);
-            return;
+            return self.end_maintenance_at_level_8(ids, now);
         }
 
         let mut changed = Vec::new();
@@ -182,8 +181,7 @@ impl Fleet {
     /// `changed` attributes. A mute is only recorded as an update of its cluster.
     pub(crate) fn record_silences(&mut self, changed: &[(&str, Arc<Attributes>)], principal: &str) {
         if !self.monitoring.has(Feature::IndependentSilences) {
-            self.record_maintenance_at_level_8(changed, principal);
-            return;
+            return self.record_maintenance_at_level_8(changed, principal);
         }
 
         let now = self.monitoring.now();

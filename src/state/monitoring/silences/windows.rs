@@ -284,11 +284,15 @@ impl ReplicatedCommand for StartMaintenance {
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
+        if !after.has(Feature::AuditClasses) {
+            return true;
+        }
+
         let stored = |state: &State| {
             let parsed = state.fleet.monitoring.maintenance.get(&self.window.as_ref()?.name)?;
             Some(parsed.window.clone())
         };
-        !after.has(Feature::AuditClasses) || stored(before) != stored(after)
+        stored(before) != stored(after)
     }
 }
 

@@ -5,10 +5,9 @@ use std::time::Duration;
 use muster_log::{FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::evidence::absence::Absence;
-use crate::monitoring::muster_health::own_outages::Outage;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::time::LogTime;
 
@@ -126,7 +125,7 @@ impl Fleet {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due =
             |last: LogTime| last == LogTime::NEVER || last + Duration::from_hours(1) <= now;
-        if !self.monitoring.is_enabled || !last.is_some_and(is_due) {
+        if !self.monitoring.has(Feature::FleetMonitoring) || !last.is_some_and(is_due) {
             return;
         }
         self.modify(id, |cluster| {
@@ -149,17 +148,5 @@ fn severity(status: Status, tier: &str) -> Severity {
         Status::Lost => loss_severity(tier),
         Status::Missing => Severity::Warning,
         Status::Pending | Status::Healthy | Status::Recovering | Status::Late => Severity::None,
-    }
-}
-
-impl Absence {
-    /// As [`Absence::new`], with the rule of feature level 2 that no outage is short.
-    pub(crate) fn at_level_2(
-        last_heartbeat: LogTime,
-        interval: Duration,
-        grace: Duration,
-        outages: Vec<Outage>,
-    ) -> Absence {
-        Absence::with_short_limit(last_heartbeat, interval, grace, outages, Duration::ZERO)
     }
 }

@@ -7,6 +7,7 @@ use crate::fleet::Fleet;
 use crate::monitoring::Monitoring;
 use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
 use crate::monitoring::muster_health::group::{license_notices, member_event, quota_event};
+use crate::time::LogTime;
 
 impl State {
     pub(crate) fn evaluate_group_at_level_2(&mut self) {
@@ -84,6 +85,22 @@ impl Monitoring {
         } else if was_unreachable && !member.unreachable {
             let kind = FleetEventKind::MemberReachable;
             self.record_event(member_event(kind, Severity::Info, member));
+        }
+    }
+    pub(crate) fn report_members_at_level_2(&mut self, members: &[GroupMemberState], now: LogTime) {
+        let known = std::mem::replace(&mut self.members, members.to_vec());
+        self.record_regions_at_level_2();
+        self.update_disconnected_regions(now);
+        if known.is_empty() {
+            return;
+        }
+
+        for member in members {
+            self.record_member_changes(member, &known);
+            self.record_reachability_at_level_2(member, &known);
+        }
+        for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
+            self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
         }
     }
 }

@@ -8,6 +8,7 @@ use muster_log::{
 
 use crate::fleet::Cluster;
 use crate::incidents::new_incident;
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::muster_health::disconnection::region_event;
@@ -17,7 +18,8 @@ impl State {
     /// The open incidents, oldest first. At feature level 2, they have the ID 0, are not ordered,
     /// and are not addressed to any receiver.
     pub fn open_incidents(&self) -> impl Iterator<Item = Arc<Incident>> {
-        let problems = (!self.fleet.monitoring.has_incidents).then(|| self.problems_at_level_2());
+        let problems =
+            (!self.fleet.monitoring.has(Feature::Incidents)).then(|| self.problems_at_level_2());
         self.incidents().open().cloned().chain(problems.into_iter().flatten().map(Arc::new))
     }
 
@@ -64,7 +66,7 @@ impl State {
         let clusters = clusters.filter_map(move |(_, id)| {
             let cluster = self.fleet.get(id).filter(|it| it.health.alerted)?;
             let kind = IncidentKind::ClusterUnheard;
-            let event = monitoring.problem_event(kind, id, cluster)?;
+            let event = monitoring.problem_event(id, cluster)?;
             Some(opened(new_incident(kind, id, &event, Some(cluster)), event, cluster.health.since))
         });
 
@@ -82,14 +84,9 @@ fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
 }
 
 impl Monitoring {
-    /// The event that describes a problem of this kind, if the cluster has one.
-    pub(crate) fn problem_event(
-        &self,
-        kind: IncidentKind,
-        id: &str,
-        cluster: &Cluster,
-    ) -> Option<FleetEvent> {
-        let (event, severity) = self.problem(kind, id, cluster)?;
+    /// The event that describes the absence of a cluster.
+    pub(crate) fn problem_event(&self, id: &str, cluster: &Cluster) -> Option<FleetEvent> {
+        let (event, severity) = self.unheard_problem(id, cluster)?;
         let event = self.fact(event, id, cluster, cluster.health.status);
         Some(FleetEvent { severity: severity.into(), ..event })
     }

@@ -5,6 +5,7 @@ mod clusters;
 mod disruption;
 mod event_windows;
 mod group;
+pub(crate) mod heartbeats;
 mod incidents;
 
 pub(crate) use self::disruption::Disruptions;

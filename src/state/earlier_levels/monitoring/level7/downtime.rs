@@ -116,7 +116,11 @@ fn shorten(period: &mut Downtime, outage: Outage, interval: Duration, now: LogTi
 
 impl Fleet {
     /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
-    pub(crate) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
+    pub(crate) fn excuse_absences_at_level_7(&mut self, region: &str, outage: Outage) {
+        if !self.monitoring.has(Feature::ExactDowntimes) {
+            return;
+        }
+
         let is_excused = |period: &Downtime| (outage.start..outage.end).contains(&period.start());
         let affected = self.iter().filter(|(_, cluster)| {
             cluster.health.timeline().periods.iter().any(is_excused)
@@ -149,5 +153,15 @@ impl Fleet {
             cluster.health.apply(new, now);
             cluster.health.update_downtime(due, planned_since, now, &cause);
         });
+    }
+}
+
+impl Monitoring {
+    /// A heartbeat without a problem ends the downtime at once, because no evaluation follows it.
+    pub(crate) fn observe_working_at_level_7(&self, cluster: &mut Cluster, now: LogTime) {
+        cluster.health.note_working(now);
+        if self.has(Feature::Incidents) {
+            cluster.health.update_downtime(now, now, now, &Cause::default());
+        }
     }
 }

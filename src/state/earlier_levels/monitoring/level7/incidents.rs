@@ -1,6 +1,6 @@
 //! The incident of a cluster follows from its state alone.
 
-use muster_log::{FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::IncidentExt as _;
@@ -66,5 +66,25 @@ impl Fleet {
             self.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
             self.monitoring.incidents.add_troubles(incident.id, [trouble.name()]);
         }
+    }
+}
+
+impl Monitoring {
+    pub(crate) fn update_unheard_incident_at_level_7(
+        &mut self,
+        id: &str,
+        cluster: &Cluster,
+        is_silenced: bool,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        let problem = self.unheard_problem(id, cluster);
+        self.update_incident(
+            IncidentKind::ClusterUnheard,
+            id,
+            cluster,
+            problem,
+            is_silenced,
+            facts,
+        );
     }
 }

@@ -3,4 +3,5 @@
 //! time. They must not change.
 
 mod downtime;
+mod evaluation;
 mod incidents;

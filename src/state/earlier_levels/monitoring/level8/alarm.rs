@@ -171,4 +171,8 @@ impl Monitoring {
     fn window_at_level_8(&self) -> Duration {
         self.grace().times(WINDOW_PERIODS)
     }
+    pub(crate) fn contributing_troubles_at_level_8(&self, cluster: &Cluster) -> Vec<Trouble> {
+        let failures = self.recent_failures_at_level_8(cluster);
+        failures.iter().map(|failure| Trouble::Down(failure.component)).collect()
+    }
 }

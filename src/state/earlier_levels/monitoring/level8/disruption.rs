@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet, OWN_ID};
-use crate::incidents::IncidentExt as _;
+use crate::incidents::{IncidentExt as _, new_incident};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
+use crate::monitoring::alarms::alarm::Alarm;
 use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::counts::{CountedBy, GroupCounts};
 use crate::monitoring::muster_health::disconnection::region_event;
@@ -174,12 +175,19 @@ impl Monitoring {
     /// A warning has another page, so that its escalation still notifies.
     pub(crate) fn disruption_page_at_level_8(
         &self,
-        incident: &Incident,
-        severity: Severity,
+        cluster: &Cluster,
+        event: &FleetEvent,
+        is_new_trouble: bool,
     ) -> Option<String> {
-        if !self.has(Feature::Timelines) || incident.kind() != IncidentKind::ClusterUnheard {
+        if is_new_trouble {
             return None;
         }
+        // A less severe event opens a new incident.
+        let severity = event.severity();
+        let new = new_incident(IncidentKind::ClusterUnheard, &event.subject, event, Some(cluster));
+        let open = self.incidents.find_open(IncidentKind::ClusterUnheard, &event.subject);
+        let incident = open.filter(|it| it.severity() <= severity).map_or(&new, AsRef::as_ref);
+
         let of_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "");
         let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
         let disruption = of_region.or(of_fleet)?;
@@ -191,5 +199,13 @@ impl Monitoring {
 
         let page = &disruption.updates.first()?.page;
         Some(if severity == Severity::Critical { page.clone() } else { format!("{page}-warning") })
+    }
+}
+
+impl Fleet {
+    pub(crate) fn follow_alarm_at_level_8(&mut self, id: &str, newly_confirmed: Option<Alarm>) {
+        if newly_confirmed.is_some() {
+            self.update_disruptions_at_level_8(Some(id));
+        }
     }
 }

@@ -3,4 +3,5 @@
 
 mod alarm;
 mod disruption;
-mod silences;
+mod events;
+pub(crate) mod silences;

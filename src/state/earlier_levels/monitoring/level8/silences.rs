@@ -6,10 +6,11 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, Silence};
 
 use crate::LogTime;
-use crate::fleet::Fleet;
+use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::attributes::Attributes;
+use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::silences::immediate::{ids_text, silence_event};
 
 impl Monitoring {
@@ -158,4 +159,24 @@ impl Fleet {
             self.modify(id, |cluster| cluster.attributes = Some(attributes));
         }
     }
+}
+
+impl Attributes {
+    pub(crate) fn running_silences_at_level_8(&self, now: LogTime) -> Vec<Silence> {
+        self.silences_at_level_8(now).into_iter().filter(|it| it.is_running(now)).collect()
+    }
+}
+
+/// Returns whether the cluster is muted at `now`.
+pub(crate) fn evaluate_silences_at_level_8(
+    cluster: &Cluster,
+    new: &mut Evaluation,
+    now: LogTime,
+    next: &mut Earliest,
+) -> bool {
+    let Some(attributes) = &cluster.attributes else { return false };
+    new.ends_muting = attributes.muted_until.known().is_some_and(|end| next.has_come(end, now));
+    new.ends_silence =
+        attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
+    attributes.muted && !new.ends_muting
 }

@@ -1,0 +1,15 @@
+//! At feature level 5, a group is taken only from the account whose directory has removed it.
+
+use muster_log::Account;
+
+use crate::State;
+use crate::identity::accounts::AccountRef;
+
+impl State {
+    pub(crate) fn take_groups_at_level_5(&mut self, mut account: Account, groups: &[String]) {
+        account.groups.retain(|group| !groups.contains(group));
+        account.set_claimed(self.time);
+        self.identity.sign_ins.accounts.set(account.clone());
+        self.derive_groups(AccountRef::of_row(&account), &groups.iter().cloned().collect());
+    }
+}

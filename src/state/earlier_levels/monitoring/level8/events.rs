@@ -1,0 +1,17 @@
+//! The events about a cluster's absence or outage, which quote no earlier problem.
+
+use crate::fleet::Cluster;
+use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::evidence::causes::Cause;
+
+impl Monitoring {
+    pub(crate) fn reported_problem_at_level_8<'c>(
+        &self,
+        cluster: &'c Cluster,
+        cause: &'c Cause,
+    ) -> &'c str {
+        if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() }
+    }
+}
