@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use muster_log::{IncidentKind, Severity, Silence};
 use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::timeline::Liveness;
+use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
-use muster_state::monitoring::availability::timeline::Liveness;
-use muster_state::monitoring::cluster_health::evaluation::resembles_production;
-use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
 use muster_views::effects::{EffectSum, clusters_text};

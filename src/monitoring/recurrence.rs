@@ -6,10 +6,10 @@ use std::iter::successors;
 use muster_base::calendar::CronExpression;
 pub use muster_base::calendar::Zone;
 use muster_log::{NextOccurrence, Rejection, RejectionKind, Silence};
-use muster_state::monitoring::attributes::invalid;
-use muster_state::monitoring::sentences::format_seconds;
 use muster_state::monitoring::silences::windows::SCHEDULE_BYTES_MAX;
-use muster_state::{LogTime, State, limits, rejection};
+use muster_state::rejection::{self, invalid};
+use muster_state::texts::format_seconds;
+use muster_state::{LogTime, State, limits};
 
 /// How many starts are checked for overlapping occurrences. With a monthly schedule, they span two
 /// leap years.

@@ -106,7 +106,7 @@ mod tests {
         ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, Internal, License,
         RecordHeartbeats,
     };
-    use muster_state::monitoring::cluster_health::status::Status;
+    use muster_state::fleet::health::status::Status;
     use muster_state::{level, secret};
     use prost_types::Timestamp;
 

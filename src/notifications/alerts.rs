@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use muster_base::runtime::clock;
 use muster_log::{FleetEvent, Incident, IncidentKind, IncidentUpdate, Severity};
+use muster_state::events::severity_name;
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
-use muster_state::monitoring::events::severity_name;
-use muster_state::monitoring::sentences::{event_sentence, format_seconds};
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State};
 use muster_types::component::Component;
 use serde_json::{Value, json};

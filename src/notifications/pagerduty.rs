@@ -2,8 +2,8 @@
 
 use muster_base::runtime::clock;
 use muster_log::Severity;
+use muster_state::events::severity_name;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::events::severity_name;
 use serde_json::{Value, json};
 
 use super::links;

@@ -3,11 +3,10 @@
 use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind, Incident};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::LogTime;
+use muster_state::fleet::health::conditions;
 use muster_state::incidents::{IncidentExt as _, silent_since};
-use muster_state::management::conditions;
-use muster_state::monitoring::sentences::{
-    CUT_OFF, event_sentence, format_seconds, silent_sender_note,
-};
+use muster_state::monitoring::sentences::{CUT_OFF, event_sentence, silent_sender_note};
+use muster_state::texts::format_seconds;
 use muster_state::time::DurationExt as _;
 use muster_types::component::Component;
 

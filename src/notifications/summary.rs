@@ -109,7 +109,7 @@ impl Summary {
 mod tests {
     use muster_log::{IncidentChange, IncidentKind, IncidentUpdate};
     use muster_replica::health::{HealthProblem, ProblemKind};
-    use muster_state::monitoring::events::{all_kinds, kind_name};
+    use muster_state::events::{all_kinds, kind_name};
 
     use super::*;
     use crate::message::{Message, Notice};

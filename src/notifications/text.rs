@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 use muster_base::runtime::clock;
 use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind};
 use muster_state::LogTime;
+use muster_state::events::{kind_name, severity_name};
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
 

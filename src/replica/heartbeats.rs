@@ -25,7 +25,7 @@ pub fn check_heartbeat_locally(beat: &Beat, local: &State) -> Result<(), CallErr
         return Err(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
     }
     limits::check_text("id", &beat.id, limits::TEXT_BYTES_MAX)
-        .and_then(|()| fleet::check_heartbeat(beat))
+        .and_then(|()| fleet::attributes::check_heartbeat(beat))
         .map_err(CallError::Rejected)
 }
 

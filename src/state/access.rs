@@ -1,10 +1,6 @@
 //! Access rules, which say who may send a command or call an RPC. `rpcs` has the rule of each RPC.
 
-use muster_log::{Caller, Rejection};
 use muster_pachyderm::auth_v2::Permission as P;
-
-use crate::State;
-use crate::time::LogTime;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessRule {
@@ -31,21 +27,3 @@ pub enum AccessRule {
 pub const FLEET_CHANGE: AccessRule = AccessRule::PermissionIfAuthOn(P::ClusterLicenseUpdateCluster);
 /// For acknowledgements and silences, which change only who is notified.
 pub const INCIDENT_RESPONSE: AccessRule = AccessRule::Respond(P::ClusterLicenseUpdateCluster);
-
-impl State {
-    /// As [`State::authorize_caller`], without the principal. Reads pass the current time: a token
-    /// may have expired since the last log entry.
-    pub fn check_access(
-        &self,
-        caller: Option<&Caller>,
-        need: AccessRule,
-        now: LogTime,
-    ) -> Result<(), Rejection> {
-        self.authorize_caller(caller, need, now).map(|_| ())
-    }
-
-    /// The name that events and silences give to a caller who has this access.
-    pub fn caller_name(&self, caller: &Caller, need: AccessRule) -> Result<String, Rejection> {
-        Ok(self.authorize_caller(Some(caller), need, self.time)?.name().to_owned())
-    }
-}

@@ -6,9 +6,10 @@ use muster_log::command::Kind;
 use muster_log::{Done, Rejection, reply};
 
 use crate::access::AccessRule;
-use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
 use crate::level::Feature;
+use crate::texts::sanitized;
 use crate::{State, limits};
 
 pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});

@@ -13,6 +13,7 @@ mod comparison;
 pub mod directory;
 mod earlier_levels;
 pub mod enterprise;
+pub mod events;
 pub mod fleet;
 pub mod idempotency;
 pub mod identity;
@@ -20,13 +21,15 @@ pub mod incidents;
 pub mod invariants;
 pub mod level;
 pub mod license;
-mod license_server_link;
 pub mod limits;
 pub mod management;
 pub mod monitoring;
 mod names;
 pub mod notifications;
+pub mod people;
+mod provider;
 pub mod quarantine;
+mod registration;
 mod rehearsal;
 pub mod rejection;
 mod restart_lease;
@@ -36,6 +39,7 @@ pub mod secret;
 pub mod selector;
 pub mod server_info;
 pub mod snapshot;
+pub mod texts;
 pub mod versions;
 
 use std::sync::Arc;
@@ -58,6 +62,7 @@ use self::license::StoredLicense;
 use self::management::Management;
 use self::notifications::Receivers;
 use self::quarantine::Quarantine;
+use self::registration::clusters::is_first_registration;
 use self::server_info::ServerInfo;
 pub use muster_log::time;
 
@@ -155,7 +160,7 @@ impl State {
     /// A copy of the state shows whether the command has changed anything. It is made only if
     /// needed: while it exists, each change copies nodes of the maps, which takes most of the time.
     fn copy_for_audit(&self, command: &Command) -> Option<State> {
-        if !self.has(Feature::AggregatedRepetitions) || fleet::is_first_registration(command) {
+        if !self.has(Feature::AggregatedRepetitions) || is_first_registration(command) {
             return None;
         }
         Some(self.clone())
@@ -175,7 +180,7 @@ impl State {
             {
                 self.audit.record_rejection(at, event, audit::REUSED);
             }
-            Ok(CommandOutcome::Executed(_)) if identity::totp::is_wrong_code(command) => {
+            Ok(CommandOutcome::Executed(_)) if provider::totp::is_wrong_code(command) => {
                 self.audit.record_rejection(at, event, audit::TOTP_WRONG);
             }
             Ok(CommandOutcome::Executed(done)) if !audit::command_records::has_no_record(done) => {

@@ -5,7 +5,6 @@
 use muster_log::{Rejection, RejectionKind};
 use muster_text::escape;
 
-use crate::auth::bindings::Resource;
 use crate::level::Feature;
 use crate::{State, rejection};
 
@@ -39,26 +38,4 @@ impl NoteRule {
         }
         check_visible(field, text)
     }
-}
-
-/// A principal that has roles or a token exists already.
-pub(super) fn check_principal_visible(
-    state: &State,
-    field: &'static str,
-    name: &str,
-) -> Result<(), Rejection> {
-    let auth = state.auth();
-    let has_roles = || {
-        auth.bindings().get(&Resource::Cluster).is_some_and(|binding| binding.contains_key(name))
-    };
-    let has_token =
-        || auth.tokens().by_subject_prefix(name).any(|(_, token)| *token.subject == *name);
-    check_visible(field, name)
-        .or_else(|rejection| if has_roles() || has_token() { Ok(()) } else { Err(rejection) })
-}
-
-pub(super) fn check_group_visible(state: &State, name: &str) -> Result<(), Rejection> {
-    let has_members = || state.auth().groups().members(name).next().is_some();
-    check_visible("group", name)
-        .or_else(|rejection| if has_members() { Ok(()) } else { Err(rejection) })
 }

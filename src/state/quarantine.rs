@@ -8,26 +8,19 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_log::record::Kind;
-use muster_log::{
-    AuditRecord, ConfirmRestore, QuarantineRecord, Rejection, RestoreCause, StrayRecord,
-    StrayRecords, reply,
-};
-use muster_pachyderm::auth_v2::Permission;
+use muster_log::{QuarantineRecord, RestoreCause, StrayRecord, StrayRecords};
 
-use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
-use crate::{State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct Quarantine {
-    active: Option<ActiveQuarantine>,
+    pub(crate) active: Option<ActiveQuarantine>,
 }
 
 #[derive(Clone, Debug)]
-struct ActiveQuarantine {
+pub(crate) struct ActiveQuarantine {
     cause: RestoreCause,
     /// Empty unless the cause is a rollback.
     witness: String,
@@ -172,52 +165,5 @@ impl Quarantine {
             watch.unknown_clusters.insert(Arc::from(record.id.as_str()), cluster);
         }
         Ok(())
-    }
-}
-
-impl State {
-    /// Whether this group may be a test copy beside a production that still runs: its restore is not
-    /// confirmed, and no cluster has reached it. Such a group must leave production's watchdog, alerts
-    /// and latest backup alone.
-    pub fn may_be_copy(&self) -> bool {
-        let Some(since) = self.quarantine.since() else { return false };
-        let mut clusters = self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id));
-        clusters.all(|(_, cluster)| cluster.last_heartbeat < since)
-    }
-
-    /// Whether this group has nothing but the snapshot from which it was restored. A backup of it would make
-    /// that snapshot the latest one, even if the restore is then abandoned.
-    pub fn is_untouched_restore(&self) -> bool {
-        let Some(since) = self.quarantine.since() else { return false };
-        self.quarantine.cause() == Some(RestoreCause::Snapshot)
-            && self.may_be_copy()
-            && !self.audit.changes_since(since).any(is_change_of_data)
-    }
-}
-
-/// Every restore starts and joins replicas, which apply their configuration without a peer.
-fn is_change_of_data(record: &AuditRecord) -> bool {
-    let about_replicas = ["/muster.v1.Membership/", "/muster.v1.Replica/"];
-    !record.peer.is_empty() && !about_replicas.iter().any(|service| record.rpc.starts_with(service))
-}
-
-/// Ends the quarantine: from now on, heartbeats with an unknown ID or secret are rejected.
-impl ReplicatedCommand for ConfirmRestore {
-    const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some("restore".to_owned())
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        if state.quarantine.active.take().is_some() {
-            state.repeat_locks();
-        }
-        Ok(DONE)
-    }
-
-    fn has_effect(&self, before: &State, _: &State) -> bool {
-        before.quarantine.is_active()
     }
 }

@@ -18,3 +18,8 @@ pub fn too_many(what: &str, limit: usize) -> Rejection {
         ..with_subject(RejectionKind::TooMany, what)
     }
 }
+
+/// `problem` contains no text of the caller, in which clients could find messages of Pachyderm.
+pub fn invalid(field: &str, problem: &'static str) -> Rejection {
+    with_subject(RejectionKind::FieldInvalid, &format!("{field}: {problem}"))
+}

@@ -13,12 +13,12 @@ use sha2::{Digest as _, Sha256};
 
 use crate::auth::unused_root_token::UnusedRoot;
 use crate::enterprise::{Enterprise, LicenseRegistration};
+use crate::fleet::attributes::{Attributes, Report};
+use crate::fleet::health::record::ClusterHealth;
+use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret, Texts};
 use crate::idempotency::{CachedResponse, IdempotencyCache};
 use crate::license::StoredLicense;
-use crate::monitoring::attributes::{Attributes, Report};
-use crate::monitoring::cluster_health::record::ClusterHealth;
-use crate::monitoring::cluster_health::status::Status;
 use crate::secret::Digest;
 use crate::server_info::ServerInfo;
 use crate::time::LogTime;

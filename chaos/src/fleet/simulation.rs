@@ -9,7 +9,7 @@ use muster_log::{
     RecordHeartbeats, Severity,
 };
 use muster_monitoring::schedule::EvaluationSchedule;
-use muster_state::monitoring::cluster_health::status::Status;
+use muster_state::fleet::health::status::Status;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};
 use prost_types::Timestamp;

@@ -9,7 +9,7 @@ use muster_replica::{CallError, Replica};
 use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
-use muster_state::monitoring::muster_health::group::server_incident;
+use muster_state::monitoring::muster_health::server_events::server_incident;
 
 use super::MonitorActor;
 use crate::context::ServerContext;

@@ -9,10 +9,10 @@ use muster_notifications::summary::Summary;
 use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::State;
+use muster_state::events::severity_name;
 use muster_state::fleet::OWN_ID;
+use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::cluster_health::evaluation::resembles_production;
-use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::Route;
 use muster_views::group_health::findings;
 

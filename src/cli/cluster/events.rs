@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use clap::Args;
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
-use muster_state::monitoring::events::{all_kinds, kind_name};
+use muster_state::events::{all_kinds, kind_name};
 use serde_json::{Value, json};
 use tonic::{Status, Streaming};
 

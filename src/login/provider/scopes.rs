@@ -1,7 +1,7 @@
 //! Scopes and the audiences that they request.
 
 use muster_log::OidcClient;
-use muster_state::identity::cluster_clients::AUDIENCE_PREFIX;
+use muster_state::people::cluster_clients::AUDIENCE_PREFIX;
 
 const OPENID: &str = "openid";
 const SUPPORTED_SCOPES: [&str; 6] =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
-use muster_state::monitoring::availability::timeline::Liveness;
+use muster_state::fleet::health::timeline::Liveness;
 use muster_state::{LogTime, State};
 
 /// The label values of one series, with its number of clusters.

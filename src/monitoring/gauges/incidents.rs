@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
 use muster_log::Severity;
-use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::events::severity_name;
-
 use muster_notifications::problem::ProblemDescription;
+use muster_state::State;
+use muster_state::events::severity_name;
+use muster_state::incidents::IncidentExt as _;
 
 /// Sets all series that can exist, so that each one returns to zero.
 pub(super) fn publish_incidents(state: &State) {

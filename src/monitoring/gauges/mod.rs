@@ -13,14 +13,14 @@ mod version_counts;
 use metrics::{counter, gauge};
 use muster_base::runtime::telemetry::to_f64;
 use muster_state::State;
-use muster_state::monitoring::cluster_health::status::Status;
-use muster_state::monitoring::cluster_health::transitions::Transitions;
+use muster_state::fleet::health::status::Status;
+use muster_state::fleet::health::transitions::Transitions;
 use parking_lot::Mutex;
-pub use replaced_series::render;
-pub use scan::{FleetScanner, ScannedGauges};
 
 use self::group_labels::GroupLabels;
 use self::replaced_series::Source;
+pub use replaced_series::render;
+pub use scan::{FleetScanner, ScannedGauges};
 
 #[derive(Debug, Default)]
 pub struct FleetGauges {

@@ -4,8 +4,8 @@
 use metrics::gauge;
 use muster_log::{FleetEventKind, Incident, IncidentKind};
 use muster_state::State;
+use muster_state::events::severity_name;
 use muster_state::incidents::{IncidentExt as _, UpdateExt};
-use muster_state::monitoring::events::severity_name;
 use muster_types::component::Component;
 
 use super::state_label;

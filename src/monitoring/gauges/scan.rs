@@ -11,8 +11,8 @@ use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_replica::Reader;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::status::Status;
 use muster_state::monitoring::Monitoring;
-use muster_state::monitoring::cluster_health::status::Status;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
 

@@ -3,6 +3,7 @@ use muster_log::{AuditRecord, Command, reply};
 use muster_text::escape::escape;
 
 use crate::level::Feature;
+use crate::texts::sanitized;
 use crate::{State, command, limits};
 
 /// Which successful executions of a command have their own record. Commands that need no role or
@@ -56,28 +57,4 @@ pub(crate) fn record_of(state: &State, command: &Command) -> Option<AuditRecord>
 pub(crate) fn has_no_record(done: &reply::Kind) -> bool {
     matches!(done, reply::Kind::TokensRemoved(removed) if removed.more)
         || matches!(done, reply::Kind::Granted(_))
-}
-
-/// Truncates a text and replaces control characters, which could forge lines.
-pub(crate) fn sanitized(text: &str, bytes_max: usize) -> String {
-    let mut sanitized = String::with_capacity(text.len().min(bytes_max));
-    for c in text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }) {
-        if sanitized.len() + c.len_utf8() > bytes_max {
-            break;
-        }
-        sanitized.push(c);
-    }
-    sanitized
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_are_truncated_at_characters_and_have_no_control_characters() {
-        assert_eq!(sanitized("abc", 2), "ab");
-        assert_eq!(sanitized("aé", 2), "a");
-        assert_eq!(sanitized("a\nb", 9), "a\u{fffd}b");
-    }
 }

@@ -41,7 +41,7 @@ use crate::earlier_levels::audit::policy_of_call_at_level_6;
 use crate::level::{AppliedEntry, Feature};
 use crate::secret::Digest;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, rejection, texts};
 
 /// Principal of a caller without a known token.
 pub const ANONYMOUS: &str = "anonymous";
@@ -344,15 +344,15 @@ pub fn has_known_token(auth: &AuthState, caller: Option<&Caller>) -> bool {
 /// The same call with its texts sanitized and truncated to the limits of a record.
 pub fn sanitized(call: &ServedCall) -> ServedCall {
     let context = call.context.as_ref().map(|context| Context {
-        rpc: command_records::sanitized(&context.rpc, limits::AUDIT_RPC_BYTES_MAX),
-        peer: command_records::sanitized(&context.peer, limits::AUDIT_PEER_BYTES_MAX),
-        request_id: command_records::sanitized(&context.request_id, limits::REQUEST_ID_BYTES_MAX),
+        rpc: texts::sanitized(&context.rpc, limits::AUDIT_RPC_BYTES_MAX),
+        peer: texts::sanitized(&context.peer, limits::AUDIT_PEER_BYTES_MAX),
+        request_id: texts::sanitized(&context.request_id, limits::REQUEST_ID_BYTES_MAX),
     });
     ServedCall {
         caller: call.caller.clone(),
         context,
-        resource: command_records::sanitized(&call.resource, limits::AUDIT_RESOURCE_BYTES_MAX),
-        refusal: command_records::sanitized(&call.refusal, limits::AUDIT_REFUSAL_BYTES_MAX),
+        resource: texts::sanitized(&call.resource, limits::AUDIT_RESOURCE_BYTES_MAX),
+        refusal: texts::sanitized(&call.refusal, limits::AUDIT_REFUSAL_BYTES_MAX),
         count: call.count,
     }
 }

@@ -7,12 +7,12 @@ use muster_log::caller::Who;
 use muster_log::{Caller, LicenseState, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 
+use super::AuthState;
+use super::bindings::Resource;
+use super::principal::{self, Principal};
+use super::roles::{self, Role};
+use super::tokens::AuthToken;
 use crate::access::AccessRule;
-use crate::auth::bindings::Resource;
-use crate::auth::principal::Principal;
-use crate::auth::roles::Role;
-use crate::auth::tokens::AuthToken;
-use crate::auth::{AuthState, principal, roles};
 use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, rejection, secret};
@@ -306,4 +306,27 @@ impl AuthState {
 /// All roles that contain the permission, ordered by name.
 pub fn roles_for(permission: Permission) -> impl Iterator<Item = &'static Role> {
     roles::ROLES.into_iter().filter(move |role| role.permits(permission))
+}
+
+impl State {
+    /// As [`State::authorize_caller`], without the principal. Reads pass the current time: a token
+    /// may have expired since the last log entry.
+    pub fn check_access(
+        &self,
+        caller: Option<&Caller>,
+        need: AccessRule,
+        now: LogTime,
+    ) -> Result<(), Rejection> {
+        self.authorize_caller(caller, need, now).map(|_| ())
+    }
+
+    /// The name that events and silences give to a caller who has this access.
+    pub fn caller_name(&self, caller: &Caller, need: AccessRule) -> Result<String, Rejection> {
+        Ok(self.authorize_caller(Some(caller), need, self.time)?.name().to_owned())
+    }
+
+    /// Whether the server refuses all users except administrators, for lack of its own registration.
+    pub fn is_unregistered(&self) -> bool {
+        self.auth.is_on() && self.enterprise.license().is_none()
+    }
 }

@@ -4,12 +4,11 @@ use muster_hooks::mutant;
 use muster_log::{CreateRoleBinding, ModifyRoleBinding, Rejection, RejectionKind, reply};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 
-use super::bindings::{Resource, RoleSet};
-use super::principal::Principal;
-use super::{bindings, principal};
+use super::bindings::{self, Resource, RoleSet};
+use super::principal::{self, Principal};
+use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::names::check_principal_visible;
 use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for ModifyRoleBinding {

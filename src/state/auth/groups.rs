@@ -10,10 +10,10 @@ use muster_log::{GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups
 use muster_pachyderm::auth_v2::Permission;
 
 use super::principal::{self, Principal};
+use super::visible_names::check_group_visible;
 use crate::access::AccessRule;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::earlier_levels::auth::apply_claim;
-use crate::names::check_group_visible;
 use crate::{LogTime, State, limits, rejection};
 
 /// Memberships, indexed by principal and by group.
@@ -240,14 +240,14 @@ fn groups_changed<'a>(
     principals.into_iter().any(|name| groups_in(before, name) != groups_in(after, name))
 }
 
-pub(super) fn check_claim(groups: &GroupMemberships, claim: &GroupsClaim) -> Result<(), Rejection> {
+pub(crate) fn check_claim(groups: &GroupMemberships, claim: &GroupsClaim) -> Result<(), Rejection> {
     check_groups(&claim.groups)?;
     limits::check_size("session", claim.session_id.len(), limits::PRINCIPAL_BYTES_MAX)?;
     groups.check_capacity(claim.groups.len() + 1)
 }
 
 /// Applies a claim that the provider gave at `time`, unless a newer one was applied.
-pub(super) fn apply_newest_claim(
+pub(crate) fn apply_newest_claim(
     groups: &mut GroupMemberships,
     principal: &str,
     claim: &GroupsClaim,

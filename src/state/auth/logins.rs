@@ -10,26 +10,24 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
-    DeleteExpiredLogins, FinishLogin, GroupsClaim, LoginRecord, Rejection, RejectionKind,
-    StartLogin, reply,
+    DeleteExpiredLogins, GroupsClaim, LoginRecord, Rejection, RejectionKind, StartLogin, reply,
 };
 
+use super::principal::Principal;
+use super::unfinished_logins::UnfinishedLogins;
 use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::auth::unfinished_logins::UnfinishedLogins;
-use crate::auth::{groups, principal};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
-use crate::secret::Digest;
+use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{State, limits, rejection, secret};
+use crate::{State, limits, rejection};
 
 /// Pending logins by the digest of their OIDC `state` parameter.
 #[derive(Clone, Debug, Default)]
 pub struct OidcLogins {
-    by_digest: OrdMap<Digest, OidcLogin>,
+    pub(crate) by_digest: OrdMap<Digest, OidcLogin>,
     by_expiry: OrdSet<(LogTime, Digest)>,
-    unfinished: UnfinishedLogins,
+    pub(crate) unfinished: UnfinishedLogins,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -104,7 +102,7 @@ impl OidcLogins {
         }
     }
 
-    pub(super) fn remove(&mut self, digest: &Digest) {
+    pub(crate) fn remove(&mut self, digest: &Digest) {
         if let Some(login) = self.by_digest.remove(digest) {
             self.by_expiry.remove(&(login.expires, *digest));
             self.unfinished.remove(&login.address, login.expires, *digest);
@@ -243,43 +241,6 @@ impl ReplicatedCommand for StartLogin {
             progress: LoginProgress::Started,
         };
         logins.insert(digest, login);
-        Ok(DONE)
-    }
-}
-
-/// Stores the provider's response. Only the first response of a login has an effect.
-impl ReplicatedCommand for FinishLogin {
-    const ACCESS: AccessRule = AccessRule::Internal;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        None
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let now = state.time;
-        let logins = &mut state.auth.logins;
-        let digest = secret::read("login_digest", &self.login_digest)?;
-        logins.find(&digest, now)?;
-
-        let progress = if self.subject.is_empty() {
-            LoginProgress::Failed
-        } else {
-            principal::check(&self.subject)?;
-            state.management.locks().require_unlocked(&self.subject)?;
-            if let Some(claim) = &self.groups {
-                // Only the claim itself is checked here. `IssueUserToken` checks the room for its
-                // memberships.
-                groups::check_claim(&groups::GroupMemberships::default(), claim)?;
-            }
-            LoginProgress::SignedIn { subject: self.subject.clone(), groups: self.groups.clone() }
-        };
-
-        if let Some(login) = logins.by_digest.get_mut(&digest)
-            && login.progress == LoginProgress::Started
-        {
-            login.progress = progress;
-            logins.unfinished.remove(&login.address, login.expires, digest);
-        }
         Ok(DONE)
     }
 }

@@ -14,12 +14,12 @@ mod records;
 mod revocation_list;
 pub mod roles;
 mod subject_revocations;
-mod token_commands;
+pub(crate) mod token_commands;
 pub mod tokens;
 mod unfinished_logins;
 pub(super) mod unused_root_token;
 pub mod user_name;
-mod user_tokens;
+mod visible_names;
 
 use std::sync::Arc;
 
@@ -80,7 +80,7 @@ impl AuthState {
         self.unused_root = None;
     }
 
-    fn require_on(&self) -> Result<(), Rejection> {
+    pub(crate) fn require_on(&self) -> Result<(), Rejection> {
         if self.is_on() { Ok(()) } else { Err(rejection::new(RejectionKind::AuthNotActivated)) }
     }
 }

@@ -52,7 +52,7 @@ impl Principal {
 }
 
 /// Rejects a name that is not `<prefix>:<name>` with a known prefix.
-pub(super) fn check(name: &str) -> Result<(), Rejection> {
+pub(crate) fn check(name: &str) -> Result<(), Rejection> {
     limits::check_text("principal", name, limits::PRINCIPAL_BYTES_MAX)?;
     let Some((prefix, _)) = name.split_once(':') else {
         return Err(rejection::with_subject(RejectionKind::PrincipalWithoutPrefix, name));
@@ -76,7 +76,7 @@ pub(super) fn fixed_prefix(name: &str) -> Option<&'static str> {
 }
 
 /// Whether the tokens of this subject cannot be revoked by principal.
-pub(super) fn has_root_prefix(name: &str) -> bool {
+pub(crate) fn has_root_prefix(name: &str) -> bool {
     name.starts_with(ROOT_PREFIX)
 }
 

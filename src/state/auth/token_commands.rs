@@ -5,18 +5,15 @@ use std::time::Duration;
 
 use muster_log::{
     DeleteExpiredTokens, ForgetRevokedTokens, IssueRobotToken, Rejection, RejectionKind,
-    RestoreToken, RevokeToken, RevokeTokensOf, RotateRootToken, TokenIssued, TokensRemoved, reply,
+    RevokeToken, RotateRootToken, TokenIssued, TokensRemoved, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use super::principal::{self, Principal};
-use super::user_name::UserName;
+use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::earlier_levels::people::level3::end_logins_at_level_3;
-use crate::identity::end_access::Scope;
 use crate::level::{AppliedEntry, Feature};
-use crate::names::check_principal_visible;
 use crate::secret::{self, Digest};
 use crate::{LogTime, State, limits, rejection};
 
@@ -94,48 +91,8 @@ impl ReplicatedCommand for RevokeToken {
     }
 }
 
-/// Revokes all tokens of one subject with one entry. Further entries may be needed to delete them.
-/// A user also loses everything that could be exchanged for a new token.
-impl ReplicatedCommand for RevokeTokensOf {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("token of {}", self.subject))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let entry = state.entry();
-        let auth = &mut state.auth;
-        limits::check_text("username", &self.subject, limits::PRINCIPAL_BYTES_MAX)?;
-        if principal::has_root_prefix(&self.subject) {
-            return Err(rejection::with_subject(RejectionKind::SubjectFixed, &self.subject));
-        }
-
-        let number =
-            auth.tokens.revoke_subject(&self.subject, entry.index, deleted_at_once(self.at_once));
-        let mut removed = end_logins(state, &self.subject);
-        removed.number += number;
-        Ok(reply::Kind::TokensRemoved(removed))
-    }
-}
-
-/// Ends what a user could exchange for a new token, for all of their accounts and addresses.
-fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
-    if !UserName::is_user(subject) {
-        return TokensRemoved::default();
-    }
-    if !state.has(Feature::Accounts) {
-        return end_logins_at_level_3(state, subject);
-    }
-
-    let user = state.find_user(subject);
-    let ended = state.end_access(Scope::AllSessions(&user));
-    TokensRemoved { number: ended.tokens, refresh_tokens: ended.refresh_tokens, more: false }
-}
-
 /// How many tokens the revoking entry itself deletes. 0 means all of them.
-fn deleted_at_once(requested: u32) -> usize {
+pub(crate) fn deleted_at_once(requested: u32) -> usize {
     usize::try_from(requested).unwrap_or(limits::DELETED_PER_ENTRY_MAX)
 }
 
@@ -175,33 +132,6 @@ fn deletion_limit(requested: u32) -> usize {
     match usize::try_from(requested) {
         Ok(0) | Err(_) => limits::DELETED_PER_ENTRY_MAX,
         Ok(max) => max.min(limits::DELETED_PER_ENTRY_MAX),
-    }
-}
-
-/// Restores a token from a backup with its original expiry. Rejects expired, revoked and existing
-/// tokens.
-impl ReplicatedCommand for RestoreToken {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRestoreToken);
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("token of {}", self.subject))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let entry = state.entry();
-        let auth = &mut state.auth;
-        auth.require_on()?;
-        let expires = self.expires();
-        if expires != LogTime::NEVER && expires <= entry.time {
-            return Err(rejection::new(RejectionKind::TokenExpiryPast));
-        }
-        principal::check(&self.subject)?;
-        let digest = secret::read("token_digest", &self.token_digest)?;
-        auth.tokens.check_restored(&digest)?;
-        state.management.locks().require_unlocked(&self.subject)?;
-
-        auth.tokens.insert(digest, &self.subject, expires, entry.index);
-        Ok(DONE)
     }
 }
 

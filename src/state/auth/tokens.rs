@@ -198,7 +198,7 @@ impl AuthTokens {
 
     /// Rejects a new token if the limit is reached or the digest exists. Revoked tokens count until
     /// they are deleted, so that they cannot be issued again.
-    pub(super) fn check_new(&self, digest: &Digest) -> Result<(), Rejection> {
+    pub(crate) fn check_new(&self, digest: &Digest) -> Result<(), Rejection> {
         if self.by_digest.contains_key(digest) && !mutant!(RestoreUnchecked) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
@@ -210,7 +210,7 @@ impl AuthTokens {
 
     /// As [`AuthTokens::check_new`], but also rejects revoked tokens: a backup may be older than
     /// the revocation.
-    pub(super) fn check_restored(&self, digest: &Digest) -> Result<(), Rejection> {
+    pub(crate) fn check_restored(&self, digest: &Digest) -> Result<(), Rejection> {
         if self.is_revoked(digest) && !mutant!(RevokedRestored) {
             return Err(rejection::new(RejectionKind::TokenRevoked));
         }

@@ -21,7 +21,7 @@ struct Rank {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnfinishedLogins {
+pub(crate) struct UnfinishedLogins {
     by_address: OrdMap<Arc<str>, AddressLogins>,
     /// The address with the highest rank has a login replaced first.
     replacement_order: OrdSet<Rank>,
@@ -32,7 +32,7 @@ impl UnfinishedLogins {
         self.change(address, |logins| logins.insert((expires, digest)));
     }
 
-    pub(super) fn remove(&mut self, address: &Arc<str>, expires: LogTime, digest: Digest) {
+    pub(crate) fn remove(&mut self, address: &Arc<str>, expires: LogTime, digest: Digest) {
         self.change(address, |logins| logins.remove(&(expires, digest)));
     }
 

@@ -8,14 +8,15 @@ use sha2::{Digest as _, Sha256};
 
 use super::brake::waiting_reasons;
 use super::findings::ends_access;
+use super::locks::connector_principal;
 use super::reason::{Reason, part_of};
 use crate::access::AccessRule;
-use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
-use crate::management::connector_locks::connector_principal;
+use crate::texts::sanitized;
 use crate::{State, limits, rejection};
 
 const VERSION_BYTES: usize = 6;

@@ -8,14 +8,14 @@ use muster_log::{
 use super::lag::note_server;
 use super::reason::Reason;
 use crate::access::AccessRule;
-use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::last_login;
 use crate::level::{AppliedEntry, Feature};
-use crate::monitoring::attributes::invalid;
-use crate::{LogTime, State, limits, rejection};
+use crate::rejection::{self, invalid};
+use crate::texts::sanitized;
+use crate::{LogTime, State, limits};
 
 /// Why the directory has removed an account; `Absence::None` if it has not.
 pub fn absence_of(account: &Account) -> Absence {

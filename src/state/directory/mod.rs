@@ -21,6 +21,7 @@ pub mod decisions;
 mod entries;
 pub mod findings;
 pub mod lag;
+pub(crate) mod locks;
 pub mod reason;
 mod records;
 mod removal;
@@ -29,11 +30,10 @@ pub mod reported_accounts;
 pub mod scim;
 
 use imbl::OrdMap;
-use muster_log::{Account, DirectoryStatus, PendingRemoval};
+use muster_log::{DirectoryStatus, PendingRemoval};
 
 use self::scim::ScimTable;
 use crate::State;
-use crate::identity::accounts::AccountRef;
 
 /// What is known of the directory of one connector.
 #[derive(Clone, Debug, Default)]
@@ -73,12 +73,6 @@ impl State {
     /// The default if the connector's directory has never been followed.
     pub fn directory_status(&self, connector: &str) -> DirectoryStatus {
         self.directory(connector).map(|directory| directory.status.clone()).unwrap_or_default()
-    }
-
-    /// The accounts of a connector, ordered by their user IDs.
-    pub fn accounts_at<'a>(&'a self, connector: &'a str) -> impl Iterator<Item = &'a Account> {
-        let prefix = AccountRef { connector, user_id: "" }.text();
-        self.identity.sign_ins.accounts.with_id_prefix(prefix)
     }
 
     pub(crate) fn forget_directories_of_deleted_connectors(&mut self) {

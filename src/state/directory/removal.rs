@@ -7,16 +7,17 @@ use muster_text::escape::escape;
 
 use super::brake::{kept_reasons, waiting_reasons};
 use super::findings::{ends_access, is_absent, reason};
+use super::locks::connector_principal;
 use super::reason::{Reason, Reasons, part_of};
 use crate::access::AccessRule;
-use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
-use crate::management::connector_locks::connector_principal;
+use crate::texts::sanitized;
 use crate::{LogTime, State, limits, rejection};
 
 impl ReplicatedCommand for RemoveAccess {

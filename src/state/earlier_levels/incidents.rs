@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use muster_log::{FleetEvent, IncidentBurst};
 
+use crate::events::event_id;
 use crate::incidents::Incidents;
 use crate::incidents::pages::{OWN_PAGES_MAX, SHARED_SUFFIX, new_burst};
-use crate::monitoring::events::event_id;
 
 impl Incidents {
     pub(crate) fn page_in_burst_at_level_3(

@@ -1,8 +1,8 @@
 //! What earlier levels store of the report of an agent.
 
 use muster_log::ClusterObservation;
-use prost::Message as _;
 
+use crate::State;
 use crate::level::{AppliedEntry, Feature};
 
 /// Clears the fields that replicas of the group's level do not know.
@@ -23,4 +23,12 @@ pub(crate) fn observation_at_level_5(
         record.login_problem.clear();
     }
     record
+}
+
+impl State {
+    pub(crate) fn note_lost_id_tokens_at_level_4(&mut self) {
+        if self.has(Feature::Accounts) {
+            self.identity.keys.note_unrecorded_tokens(self.time);
+        }
+    }
 }

@@ -3,10 +3,11 @@
 use muster_log::{Account, Connector, EndSessions, Grant, OidcClient, SessionsEnded, reply};
 
 use crate::command::DONE;
-use crate::identity::accounts::{AccountRef, ClaimsSource};
-use crate::identity::end_access::Scope;
+use crate::identity::accounts::AccountRef;
 use crate::identity::grants::grant_id_of;
 use crate::level::Feature;
+use crate::people::end_access::Scope;
+use crate::provider::claims::ClaimsSource;
 use crate::{State, limits};
 
 impl State {

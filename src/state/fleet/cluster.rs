@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_log::{AddCluster, Beat};
+use muster_types::v1::ProbeOutcome;
 
 use super::OtherSecrets;
+use super::attributes::{Attributes, Report};
+use super::health::counts::CountedBy;
+use super::health::record::ClusterHealth;
+use super::health::status::Status;
 use super::texts::{PackedTexts, Texts};
-use crate::monitoring::attributes::{Attributes, Report};
-use crate::monitoring::cluster_health::counts::CountedBy;
-use crate::monitoring::cluster_health::record::ClusterHealth;
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::sentences::LOCKED_OUT;
 use crate::secret::Digest;
 use crate::selector::{self, Selector};
@@ -39,7 +40,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(command: &AddCluster, secret: Digest, now: LogTime) -> Cluster {
+    pub(crate) fn new(command: &AddCluster, secret: Digest, now: LogTime) -> Cluster {
         let texts = Texts {
             version: VERSION_UNKNOWN,
             client_id: "",
@@ -225,6 +226,28 @@ impl Cluster {
             in_maintenance: self.health.in_maintenance,
             muted: self.is_muted(),
             liveness: self.health.timeline().unplanned_liveness(),
+        }
+    }
+
+    /// A report without an interval is left over from an agent that stopped while pachd continued.
+    pub fn has_agent(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.interval_ms != 0)
+    }
+
+    /// The detail of the first probe with a warning.
+    pub(crate) fn probe_warning(&self) -> Option<&str> {
+        let mut probes = self.report.as_ref()?.probes.iter();
+        let warning = probes.find(|probe| probe.outcome == i32::from(ProbeOutcome::Warning))?;
+        Some(&warning.detail)
+    }
+
+    /// Whether the incident for a probe's warning should be open. An outage neither opens nor resolves
+    /// it, so that a certificate that finally expires does not look repaired.
+    pub(crate) fn needs_probe_warning(&self) -> bool {
+        if self.problem().is_empty() {
+            self.probe_warning().is_some()
+        } else {
+            self.health.has_probe_warning
         }
     }
 }

@@ -1,45 +1,42 @@
 //! The registered clusters.
 
+pub mod attribute_changes;
+pub mod attributes;
 mod cluster;
 mod deleted;
-pub(crate) mod heartbeats;
-mod registration;
-mod secrets;
+pub mod health;
+pub(crate) mod secrets;
 mod texts;
+pub mod tiers;
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub use cluster::Cluster;
-pub use deleted::{DeletedCluster, DeletedClusters};
-pub use heartbeats::check_heartbeat;
 use imbl::OrdMap;
-use muster_log::{FleetEvent, FleetEventKind, Protection, Severity};
-pub use registration::count_licensed_clusters;
-pub(super) use registration::{check_registration, cluster_unknown, is_first_registration, upsert};
-pub(super) use secrets::{OtherSecrets, PreviousSecret};
-pub(super) use texts::Texts;
+use muster_log::{FleetEvent, FleetEventKind, Protection, Rejection, RejectionKind};
 
-pub use self::registration::OWN_ID;
-use crate::auth::principal::Principal;
+use self::deleted::DeletedAttributes;
+use self::health::changes::ChangeLog;
+use self::health::counts::{ClusterCounts, CountedBy};
+use self::health::transitions::Transitions;
+use crate::enterprise::Enterprise;
+use crate::events::cluster_event;
 use crate::level::Feature;
-use crate::limits;
-use crate::monitoring::attributes::Attributes;
-use crate::monitoring::cluster_health::changes::ChangeLog;
-use crate::monitoring::cluster_health::counts::{ClusterCounts, CountedBy};
-use crate::monitoring::cluster_health::transitions::Transitions;
-use crate::monitoring::{DeletedAttributes, Monitoring, cluster_event};
+use crate::monitoring::Monitoring;
 use crate::secret::Digest;
 use crate::time::LogTime;
+use crate::{State, limits, rejection};
+pub use cluster::Cluster;
+pub use deleted::{DeletedCluster, DeletedClusters};
+pub(super) use secrets::{OtherSecrets, PreviousSecret};
+pub(super) use texts::Texts;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
     pub(crate) clusters: OrdMap<Arc<str>, Arc<Cluster>>,
     pub(super) monitoring: Monitoring,
     pub(super) counts: ClusterCounts,
-    changes: ChangeLog,
+    pub(crate) changes: ChangeLog,
     transitions: Transitions,
     pub(super) deleted_attributes: DeletedAttributes,
     pub(super) deleted: DeletedClusters,
@@ -136,93 +133,6 @@ impl Fleet {
         self.clusters.insert(id, Arc::new(cluster));
     }
 
-    /// Registers a cluster. It has the attributes of a deleted one with the same ID.
-    fn register(&mut self, id: &str, cluster: Cluster, principal: &Principal) {
-        let attributes = self.deleted_attributes.remove(id).map(|(_, attributes)| attributes);
-        let cluster = Cluster { attributes, ..cluster };
-        let event = cluster_event(FleetEventKind::ClusterRegistered, id, &cluster);
-        let principal = principal.name().to_owned();
-        self.monitoring.record_event(FleetEvent { principal, ..event });
-        let id = Arc::from(id);
-        self.changes.add(&id);
-        self.insert(id, cluster);
-    }
-
-    fn delete(&mut self, id: &str, now: LogTime, principal: &Principal) {
-        let Some((id, cluster)) = self.get_shared(id) else { return };
-        self.recount(&id, Some(cluster.counted_by()), None);
-        self.clusters.remove(&id);
-        self.keep_attributes([(&id, &cluster)], now);
-        self.keep_history([(&id, &cluster)], now);
-        let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
-        self.monitoring.record_deletion(FleetEvent {
-            principal: principal.name().to_owned(),
-            severity: severity.into(),
-            ..cluster_event(FleetEventKind::ClusterDeleted, &id, &cluster)
-        });
-    }
-
-    fn delete_all(&mut self, now: LogTime, principal: &Principal) {
-        if self.is_empty() {
-            return;
-        }
-        let clusters = std::mem::take(&mut self.clusters);
-        self.keep_attributes(&clusters, now);
-        self.keep_history(&clusters, now);
-        self.counts = ClusterCounts::default();
-        self.monitoring.resolve_all_clusters(principal.name());
-        self.all_changed();
-        self.monitoring.record_event(FleetEvent {
-            kind: FleetEventKind::ClusterDeleted.into(),
-            count: u64::try_from(clusters.len()).unwrap_or(u64::MAX),
-            principal: principal.name().to_owned(),
-            ..FleetEvent::default()
-        });
-    }
-
-    fn keep_history<'a>(
-        &mut self,
-        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
-        now: LogTime,
-    ) {
-        if !self.monitoring.has(Feature::YearOfHistory) {
-            return;
-        }
-        // Deleting a very large fleet must not copy all of it.
-        let mut clusters = clusters.into_iter();
-        for (id, cluster) in clusters.by_ref().take(limits::DELETED_CLUSTERS_MAX) {
-            self.deleted.keep(id, cluster, now);
-        }
-        if clusters.next().is_some() {
-            self.deleted.forgotten_until = now;
-        }
-    }
-
-    /// Keeps the attributes for a later registration with the same ID. There is a limit; the oldest
-    /// ones are removed first.
-    fn keep_attributes<'a>(
-        &mut self,
-        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
-        now: LogTime,
-    ) {
-        let kept = &mut self.deleted_attributes;
-        let new = clusters.into_iter().filter_map(|(id, it)| Some((id, it.attributes.as_ref()?)));
-        // Built at the first removal.
-        let mut oldest_first: Option<BinaryHeap<_>> = None;
-        for (id, attributes) in new.take(limits::DELETED_ATTRIBUTES_MAX) {
-            if kept.len() >= limits::DELETED_ATTRIBUTES_MAX {
-                let oldest_first = oldest_first.get_or_insert_with(|| {
-                    kept.iter().map(|(id, (time, _))| Reverse((*time, Arc::clone(id)))).collect()
-                });
-                if let Some(Reverse((_, oldest))) = oldest_first.pop() {
-                    kept.remove(&oldest);
-                }
-                oldest_first.push(Reverse((now, Arc::clone(id))));
-            }
-            kept.insert(Arc::clone(id), (now, Arc::clone(attributes)));
-        }
-    }
-
     /// Whether the counts agree with the clusters, and the numbers of events are correct.
     pub(super) fn is_consistent(&self) -> bool {
         let mut counts = ClusterCounts::default();
@@ -278,21 +188,6 @@ impl Fleet {
         }
     }
 
-    pub(super) fn set_attributes(
-        &mut self,
-        id: &str,
-        attributes: Arc<Attributes>,
-        principal: &str,
-        change: &str,
-    ) {
-        self.modify(id, |cluster| {
-            cluster.attributes = (*attributes != Attributes::default()).then_some(attributes);
-        });
-        self.record_update(id, principal, change);
-        self.update_incidents(id, Vec::new());
-        self.monitoring.incidents.route_cluster_again(id);
-    }
-
     pub(super) fn record_update(&mut self, id: &str, principal: &str, change: &str) {
         let Some(cluster) = self.get(id) else { return };
         let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
@@ -308,6 +203,31 @@ impl Fleet {
     /// Whether the ID and the secret are valid at `now`.
     pub fn accepts_secret(&self, id: &str, secret: &Digest, now: LogTime) -> bool {
         self.get(id).is_some_and(|cluster| cluster.accepts_secret(secret, now))
+    }
+}
+
+/// ID and address with which `license activate` registers the server itself.
+pub const OWN_ID: &str = "localhost";
+
+/// Number of clusters that the license limits: all except the server itself.
+pub fn count_licensed_clusters(fleet: &Fleet, enterprise: &Enterprise) -> u64 {
+    let own = enterprise
+        .registration()
+        .is_some_and(|own| !own.is_remote() && fleet.get(&own.id).is_some());
+    u64::try_from(fleet.len()).unwrap_or(u64::MAX) - u64::from(own)
+}
+
+/// The rejection contains the ID only if that is within its limits.
+pub(crate) fn cluster_unknown(id: &str) -> Rejection {
+    match limits::check_text("id", id, limits::TEXT_BYTES_MAX) {
+        Ok(()) => rejection::with_subject(RejectionKind::ClusterUnknown, id),
+        Err(refused) => refused,
+    }
+}
+
+impl State {
+    pub(crate) fn cluster_changed(&self, after: &State, id: &str) -> bool {
+        self.fleet.get(id) != after.fleet.get(id)
     }
 }
 

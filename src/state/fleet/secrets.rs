@@ -11,7 +11,7 @@ use crate::secret::{self, Digest};
 use crate::time::LogTime;
 
 /// The secret of a cluster that an agent registered: no text has this digest.
-pub(super) const NO_SECRET: Digest = [0; 32];
+pub(crate) const NO_SECRET: Digest = [0; 32];
 
 /// What only some clusters have besides their secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// Replaces the secret; the previous one stays valid for a limited time.
-    pub(super) fn change_secret(&mut self, secret: Digest, entry: AppliedEntry) {
+    pub(crate) fn change_secret(&mut self, secret: Digest, entry: AppliedEntry) {
         if secret::is_same(&self.secret, &secret) {
             return;
         }

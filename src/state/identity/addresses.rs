@@ -8,7 +8,7 @@
 //! - *Spellings* of an address differ only in upper and lower case.
 //! - A *link* records that two accounts are one person, after their common address was passed on.
 
-use muster_log::{Account, AccountAddress, AccountId};
+use muster_log::{Account, AccountAddress};
 
 use super::accounts::AccountRef;
 use crate::auth::user_name::UserName;
@@ -69,7 +69,7 @@ pub(crate) struct Holder<'a> {
 impl Holder<'_> {
     /// Whether this account has moved away from `self.address`, and the account of `other` began to
     /// use that address afterwards.
-    fn has_passed_to(self, other: Holder<'_>) -> bool {
+    pub(crate) fn has_passed_to(self, other: Holder<'_>) -> bool {
         let Some(current) = current_address(self.account) else { return false };
         let has_moved = !UserName::are_same(&current.email, &self.address.email);
         if other.account.id == self.account.id || !has_moved {
@@ -106,70 +106,5 @@ impl State {
     /// The accounts that have or had this address, ID or other name.
     pub(crate) fn accounts_named(&self, name: &str) -> Vec<&Account> {
         self.identity.sign_ins.accounts.named(&UserName::folded(name))
-    }
-
-    /// Takes an address from the holders who have passed it on. Returns the last use of the address
-    /// by such a holder, or none if the address has no new owner.
-    fn take_from_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
-        let holders = self.holders_of(email);
-        let has_passed_on =
-            |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
-        let earlier: Vec<Holder<'_>> = holders.iter().filter(has_passed_on).copied().collect();
-        let last_use =
-            earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen())?.clone();
-
-        // The earlier owner may have further accounts, which have not logged in since the move. So
-        // the address is taken from every account that last used it before the new owner came.
-        let is_new_owner =
-            |other: &&Holder<'_>| earlier.iter().all(|holder| holder.has_passed_to(**other));
-        let handover =
-            holders.iter().filter(is_new_owner).map(|it| it.address.first_seen()).min()?;
-        let outdated = holders.iter().filter(|holder| holder.address.seen() < handover);
-        let accounts: Vec<_> =
-            outdated.map(|holder| AccountRef::of_row(holder.account).to_id()).collect();
-        self.take_address(&accounts, email);
-        Some(last_use)
-    }
-
-    /// If an address has a new owner, ends the tokens that the earlier owner has under that
-    /// address. These tokens would have the new owner's roles, and no lock of the earlier owner
-    /// would end them.
-    pub(crate) fn hand_over_address(&mut self, email: &str) {
-        let Some(last_use) = self.take_from_earlier_holders(email) else { return };
-        let tokens_expire = last_use.seen() + limits::CLUSTER_SESSION_LIFETIME;
-        if self.time > tokens_expire {
-            return;
-        }
-
-        let name = UserName::of_address(&last_use.email).into_principal();
-        self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
-        self.sign_out_of_clusters(&name, last_use.seen(), "the address has a new owner");
-    }
-
-    /// Takes an address from the accounts of one person. The address no longer shows that these
-    /// accounts belong together, so they get links to each other.
-    pub(crate) fn take_address(&mut self, accounts: &[AccountId], email: &str) {
-        for id in accounts {
-            let Some(mut account) = self.stored_account(AccountRef::of_id(id)).cloned() else {
-                continue;
-            };
-            for address in &mut account.addresses {
-                if UserName::are_same(&address.email, email) {
-                    address.is_passed_on = true;
-                }
-            }
-            account.other_names.retain(|name| !UserName::are_same(name, email));
-
-            // Accounts of the same connector get no link, because they may be two different people
-            // who had the address one after the other.
-            for other in accounts.iter().filter(|other| other.connector_id != id.connector_id) {
-                if !account.linked.contains(other)
-                    && account.linked.len() < limits::LOCK_ACCOUNTS_MAX
-                {
-                    account.linked.push(other.clone());
-                }
-            }
-            self.identity.sign_ins.accounts.set(account);
-        }
     }
 }

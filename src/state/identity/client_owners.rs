@@ -25,7 +25,7 @@ const DEFAULT_ID: &str = "pachd";
 const CHOSEN_ID_RETRY_TIME: Duration = Duration::from_hours(24);
 
 /// The owner to record when the sender of the request gets the secret of the client.
-pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
+pub(crate) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
     // Any other cluster may ask for the default ID too, so its time is short.
     let retry_time = if requested.id == DEFAULT_ID {
         limits::ACTIVATION_RETRY_TIME
@@ -54,7 +54,7 @@ impl State {
     /// 1. The caller names the deployment that owns the client.
     /// 2. The request is the same, and the cluster that used the client now uses another one.
     /// 3. The request is the same, and the client is recent, unused and of no known deployment.
-    pub(super) fn owner_after_repetition(
+    pub(crate) fn owner_after_repetition(
         &self,
         known: &OidcClient,
         requested: &OidcClient,
@@ -99,7 +99,7 @@ impl State {
 
 impl OidcClients {
     /// Records that a user logs in with the client, which then no longer counts as unused.
-    pub(super) fn record_login(&mut self, id: &str) {
+    pub(crate) fn record_login(&mut self, id: &str) {
         let is_unused = |owner: &ClientOwner| owner.unused_until().is_some();
         if self.get(id).and_then(|it| it.owner.as_ref()).is_some_and(is_unused) {
             self.change_owner(id, |owner| owner.set_unused_until(None));

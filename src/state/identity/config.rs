@@ -64,7 +64,7 @@ fn own_login_with_issuer(state: &State, issuer: &str) -> Option<OidcConfig> {
     Some(OidcConfig { issuer: issuer.to_owned(), ..login.clone() })
 }
 
-pub(super) fn check(config: &IdentityConfig) -> Result<(), Rejection> {
+pub(crate) fn check(config: &IdentityConfig) -> Result<(), Rejection> {
     limits::check_text("issuer", &config.issuer, limits::TEXT_BYTES_MAX)?;
     limits::check_text("id_token_expiry", &config.id_token_expiry, limits::DURATION_BYTES_MAX)?;
     limits::check_text(

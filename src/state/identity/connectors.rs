@@ -3,21 +3,14 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_log::{
-    Connector, CreateConnector, DeleteConnector, Rejection, RejectionKind, UpdateConnector, reply,
-};
-use muster_pachyderm::auth_v2::Permission;
+use muster_log::{Connector, Rejection, RejectionKind};
 
 use super::connector_type::ConnectorType;
-use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
-use crate::names::check_visible;
-use crate::{State, limits, rejection};
+use crate::{limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct ConnectorConfigs {
-    by_id: OrdMap<Arc<str>, Arc<Connector>>,
+    pub(crate) by_id: OrdMap<Arc<str>, Arc<Connector>>,
 }
 
 impl ConnectorConfigs {
@@ -65,7 +58,7 @@ impl ConnectorConfigs {
 
     /// Returns a new set of exactly the given connectors. An unchanged connector keeps its version,
     /// and a changed one gets the next version.
-    pub(super) fn replaced_by(&self, given: &[Connector]) -> Result<ConnectorConfigs, Rejection> {
+    pub(crate) fn replaced_by(&self, given: &[Connector]) -> Result<ConnectorConfigs, Rejection> {
         let mut next = ConnectorConfigs::default();
         for connector in given {
             check(connector)?;
@@ -84,7 +77,7 @@ impl ConnectorConfigs {
         Ok(next)
     }
 
-    pub(super) fn set(&mut self, connector: Connector) {
+    pub(crate) fn set(&mut self, connector: Connector) {
         self.by_id.insert(Arc::from(connector.id.as_str()), Arc::new(connector));
     }
 
@@ -117,91 +110,9 @@ pub fn check(connector: &Connector) -> Result<(), Rejection> {
     limits::check_encrypted("config", &connector.config_sealed, limits::CONNECTOR_CONFIG_BYTES_MAX)
 }
 
-fn check_capacity(connectors: &ConnectorConfigs) -> Result<(), Rejection> {
+pub(crate) fn check_capacity(connectors: &ConnectorConfigs) -> Result<(), Rejection> {
     if connectors.len() < limits::CONNECTORS_MAX {
         return Ok(());
     }
     Err(rejection::too_many("connectors", limits::CONNECTORS_MAX))
-}
-
-fn describe(id: &str) -> String {
-    format!("connector:{id}")
-}
-
-fn validated(connector: Option<&Connector>) -> Result<&Connector, Rejection> {
-    let connector = connector
-        .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "connector"))?;
-    check(connector)?;
-    Ok(connector)
-}
-
-impl ReplicatedCommand for CreateConnector {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateIdp);
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(describe(self.connector.as_ref().map_or("", |it| &it.id)))
-    }
-
-    fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        let Some(connector) = &self.connector else { return Ok(()) };
-        check_visible("id", &connector.id)?;
-        check_visible("name", &connector.name)
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let connectors = &state.identity.connectors;
-        let connector = validated(self.connector.as_ref())?;
-        if connectors.get(&connector.id).is_some() {
-            return Err(rejection::with_subject(RejectionKind::IdentityIdTaken, &connector.id));
-        }
-        check_capacity(connectors)?;
-
-        state.free_connector_id(&connector.id);
-        state.identity.connectors.set(connector.clone());
-        Ok(DONE)
-    }
-}
-
-/// Replaces a connector with its next version. Of two concurrent updates, the second is rejected.
-impl ReplicatedCommand for UpdateConnector {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(describe(self.connector.as_ref().map_or("", |it| &it.id)))
-    }
-
-    fn audited_change(&self, _: &State) -> Option<String> {
-        self.connector.as_ref().map(|it| format!("type {}, version {}", it.r#type, it.version))
-    }
-
-    fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        self.connector.as_ref().map_or(Ok(()), |it| check_visible("name", &it.name))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let connectors = &mut state.identity.connectors;
-        let connector = validated(self.connector.as_ref())?;
-        connectors.require_version(&connector.id, connector.version)?;
-
-        connectors.set(connector.clone());
-        Ok(DONE)
-    }
-}
-
-impl ReplicatedCommand for DeleteConnector {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityDeleteIdp);
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(describe(&self.id))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let connectors = &mut state.identity.connectors;
-        connectors.require(&self.id)?;
-
-        connectors.by_id.remove(self.id.as_str());
-        state.end_logins_without_client_or_connector();
-        Ok(DONE)
-    }
 }

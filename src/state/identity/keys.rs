@@ -151,7 +151,7 @@ impl SigningKeys {
     }
 
     /// Stops publishing all keys that have signed. Without a next key, the leader generates one.
-    pub(super) fn withdraw(&mut self, now: LogTime) {
+    pub(crate) fn withdraw(&mut self, now: LogTime) {
         self.retire_current(now);
         for retired in &mut self.retired {
             retired.is_withdrawn = true;
@@ -172,7 +172,7 @@ impl SigningKeys {
     /// The latest time at which a key that is still published may have signed an ID token for a
     /// user. `recorded` is the time of the last token in the user's accounts. None if no such key
     /// can have signed for the user.
-    pub(super) fn last_published_use(&self, recorded: Option<LogTime>) -> Option<LogTime> {
+    pub(crate) fn last_published_use(&self, recorded: Option<LogTime>) -> Option<LogTime> {
         // Without a current key, no key is published at all.
         self.current()?;
 

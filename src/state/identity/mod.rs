@@ -1,54 +1,35 @@
-//! State of the identity provider: settings, connectors, OIDC clients, signing keys, authorization
-//! codes, refresh tokens and browser sessions.
+//! What the identity provider stores: settings, connectors, OIDC clients, signing keys, accounts,
+//! authorization codes, refresh tokens and browser sessions.
 //!
-//! A login passes through these modules:
-//!
-//! 1. One of the `connectors` authenticates the user for one of the `clients`, the applications.
-//! 2. `codes` stores the result under an authorization code. The same command updates the user in
-//!    `accounts`, and the browser in `sessions`.
-//! 3. `grants` exchanges the code for tokens, and later refreshes them.
-//! 4. `end_access` ends all of this at a logout, a revocation or a lock.
-//!
-//! A branch on a `Feature` keeps the rule of a lower feature level, which applies during an upgrade
-//! and when an old log is replayed (see `crate::level`).
-//!
-//! Before a replica proposes a command, it encrypts the secrets, and validates URLs, durations and
-//! connector configurations.
+//! The commands that also concern locks, clusters or directories are in `provider`.
 
 pub mod accounts;
 pub mod addresses;
 mod assertions;
-mod client_owners;
+pub(crate) mod client_owners;
 pub mod clients;
-pub mod cluster_clients;
 pub mod codes;
-mod config;
+pub(crate) mod config;
 pub mod connector_type;
 pub mod connectors;
 mod console_sessions;
 mod device_logins;
-pub(crate) mod end_access;
-mod forgotten_accounts;
 pub mod grants;
-mod id_tokens;
 pub mod keys;
-mod orphans;
+mod links;
 mod records;
 pub mod refresh_tokens;
 pub mod revoked_grants;
-mod row_index;
+pub(crate) mod row_index;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
 pub(crate) mod totp;
-pub mod user;
 mod wrong_passwords;
 
 use std::sync::Arc;
 
-use muster_log::SigningKey;
-use muster_log::{BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, reply};
-use muster_pachyderm::auth_v2::Permission;
+use muster_log::{Grant, IdentityConfig, SigningKey};
 use muster_text::go_duration;
 
 use self::clients::OidcClients;
@@ -58,17 +39,13 @@ use self::keys::{KeyUse, SigningKeys};
 use self::refresh_tokens::RefreshTokens;
 use self::revoked_grants::RevokedGrants;
 use self::sign_ins::SignIns;
-use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::Directories;
-use crate::level::Feature;
+use crate::limits;
 use crate::time::LogTime;
-use crate::{State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct IdentityState {
-    config: Option<Arc<IdentityConfig>>,
+    pub(crate) config: Option<Arc<IdentityConfig>>,
     pub(super) connectors: ConnectorConfigs,
     pub(super) clients: OidcClients,
     /// The keys for [`KeyUse::Applications`].
@@ -110,7 +87,7 @@ impl IdentityState {
         }
     }
 
-    fn keys_mut(&mut self, key_use: KeyUse) -> &mut SigningKeys {
+    pub(crate) fn keys_mut(&mut self, key_use: KeyUse) -> &mut SigningKeys {
         match key_use {
             KeyUse::Applications => &mut self.keys,
             KeyUse::Clusters => &mut self.cluster_keys,
@@ -196,70 +173,5 @@ impl IdentityState {
         self.keys = SigningKeys::default();
         self.cluster_keys = SigningKeys::default();
         self.revoked_grants.delete_users_and_sessions();
-    }
-}
-
-/// Deletes the whole state of the identity provider.
-impl ReplicatedCommand for DeleteIdentity {
-    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterDeleteAll);
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some("identity provider".to_owned())
-    }
-
-    fn has_effect(&self, before: &State, _: &State) -> bool {
-        let identity = &before.identity;
-        identity.config.is_some() || !identity.connectors.is_empty() || !identity.clients.is_empty()
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        state.identity = IdentityState::default();
-        state.management.clusters.unlink_all();
-        Ok(DONE)
-    }
-}
-
-/// Applies the configuration from the environment in one entry, so that no login fails meanwhile.
-/// Idempotent: each replica does this at every start.
-impl ReplicatedCommand for BootstrapIdentity {
-    const ACCESS: AccessRule = AccessRule::Internal;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some("identity provider".to_owned())
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let identity = &state.identity;
-        if let Some(config) = &self.config {
-            config::check(config)?;
-        }
-        let connectors = match &self.connectors {
-            Some(given) => Some(identity.connectors.replaced_by(&given.connectors)?),
-            None => None,
-        };
-        let clients = identity.clients.with_upserted(&self.clients)?;
-
-        for connector in self.connectors.iter().flat_map(|given| &given.connectors) {
-            state.free_connector_id(&connector.id);
-        }
-        for client in self.clients.iter().filter_map(|given| given.client.as_ref()) {
-            state.free_client_id(&client.id);
-        }
-
-        let identity = &mut state.identity;
-        if let Some(config) = &self.config {
-            identity.config = Some(Arc::new(config.clone()));
-        }
-        if let Some(connectors) = connectors {
-            identity.connectors = connectors;
-        }
-        identity.clients = clients;
-
-        // The new list may lack a connector. Its logins end, except at lower levels.
-        if state.has(Feature::Accounts) {
-            state.end_logins_without_client_or_connector();
-        }
-        Ok(DONE)
     }
 }

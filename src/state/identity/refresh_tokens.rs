@@ -51,7 +51,7 @@ impl RefreshTokens {
     }
 
     /// As `of_user`, but the families of an account, whichever address it had.
-    pub(super) fn of_account(&self, account: AccountRef<'_>) -> Vec<&Arc<str>> {
+    pub(crate) fn of_account(&self, account: AccountRef<'_>) -> Vec<&Arc<str>> {
         let lowest_owner = Owner {
             connector: Arc::from(account.connector),
             user_id: Arc::from(account.user_id),
@@ -64,7 +64,7 @@ impl RefreshTokens {
         keys.map(|(.., id)| id).collect()
     }
 
-    pub(super) fn index(&self) -> &GrantIndex<Arc<str>> {
+    pub(crate) fn index(&self) -> &GrantIndex<Arc<str>> {
         &self.index
     }
 
@@ -80,7 +80,7 @@ impl RefreshTokens {
         self.by_expiry.get_min().is_some_and(|(end, _)| *end < now)
     }
 
-    pub(super) fn delete_expired(&mut self, now: LogTime) {
+    pub(crate) fn delete_expired(&mut self, now: LogTime) {
         for _ in 0..limits::DELETED_PER_ENTRY_MAX {
             let Some((end, id)) = self.by_expiry.get_min().cloned() else { return };
             if end >= now {
@@ -91,7 +91,7 @@ impl RefreshTokens {
     }
 
     /// Deletes the oldest families of the grant's `Owner` until one more family fits its limit.
-    pub(super) fn evict_oldest(&mut self, grant: &Grant) {
+    pub(crate) fn evict_oldest(&mut self, grant: &Grant) {
         let owner = owner(grant);
         let lowest_key = (owner.clone(), LogTime::NEVER, Arc::from(""));
         let oldest_first: Vec<Arc<str>> = self
@@ -106,7 +106,7 @@ impl RefreshTokens {
         }
     }
 
-    pub(super) fn set(&mut self, family: RefreshRecord) {
+    pub(crate) fn set(&mut self, family: RefreshRecord) {
         self.remove(&family.grant_id);
         let id: Arc<str> = Arc::from(family.grant_id.as_str());
         let (owner, user) = index_keys(&family);

@@ -70,11 +70,11 @@ impl RevokedGrants {
         self.users.insert(user, revoked, limits::REVOKED_USERS_MAX);
     }
 
-    pub(super) fn insert_all_spellings(&mut self, user: &str, revoked: LogTime) {
+    pub(crate) fn insert_all_spellings(&mut self, user: &str, revoked: LogTime) {
         self.insert_user(&any_spelling_key(user), revoked);
     }
 
-    pub(super) fn insert_session(&mut self, id: &str, until: LogTime) {
+    pub(crate) fn insert_session(&mut self, id: &str, until: LogTime) {
         self.sessions.insert(id, until, limits::SESSIONS_MAX);
     }
 

@@ -7,7 +7,7 @@ use muster_log::Grant;
 
 /// The IDs of the rows with each key. A key without rows is not listed.
 #[derive(Clone, Debug)]
-pub(super) struct RowIndex<Id: Ord>(OrdMap<String, OrdSet<Id>>);
+pub(crate) struct RowIndex<Id: Ord>(OrdMap<String, OrdSet<Id>>);
 
 impl<Id: Ord> Default for RowIndex<Id> {
     fn default() -> RowIndex<Id> {
@@ -28,21 +28,21 @@ impl<Id: Ord + Clone> RowIndex<Id> {
         }
     }
 
-    pub(super) fn of(&self, key: &str) -> BTreeSet<Id> {
+    pub(crate) fn of(&self, key: &str) -> BTreeSet<Id> {
         self.0.get(key).into_iter().flatten().cloned().collect()
     }
 
     /// The rows of all keys for which `is_skipped` is false, ordered by key and ID.
-    pub(super) fn except(&self, is_skipped: impl Fn(&str) -> bool) -> impl Iterator<Item = &Id> {
+    pub(crate) fn except(&self, is_skipped: impl Fn(&str) -> bool) -> impl Iterator<Item = &Id> {
         self.0.iter().filter(move |(key, _)| !is_skipped(key)).flat_map(|(_, ids)| ids)
     }
 }
 
 /// The rows of a table of grants, by the client and by the connector of their grant.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GrantIndex<Id: Ord> {
-    pub(super) by_client: RowIndex<Id>,
-    pub(super) by_connector: RowIndex<Id>,
+pub(crate) struct GrantIndex<Id: Ord> {
+    pub(crate) by_client: RowIndex<Id>,
+    pub(crate) by_connector: RowIndex<Id>,
 }
 
 impl<Id: Ord + Clone> GrantIndex<Id> {

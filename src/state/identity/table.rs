@@ -72,7 +72,7 @@ impl<R: Row> Table<R> {
         rows.take_while(move |(id, _)| id.starts_with(&prefix)).map(|(_, row)| row.as_ref())
     }
 
-    pub(super) fn by_connector(&self) -> &RowIndex<Arc<str>> {
+    pub(crate) fn by_connector(&self) -> &RowIndex<Arc<str>> {
         &self.by_connector
     }
 
@@ -86,7 +86,7 @@ impl<R: Row> Table<R> {
     }
 
     /// The rows with this name, ordered by ID, including expired ones.
-    pub(super) fn named(&self, name: &str) -> Vec<&R> {
+    pub(crate) fn named(&self, name: &str) -> Vec<&R> {
         let lowest_key: (String, Arc<str>) = (name.to_owned(), Arc::from(""));
         let keys = self.by_name.range(lowest_key..).take_while(|(key, _)| key == name);
         keys.filter_map(|(_, id)| self.rows.get(id)).map(Arc::as_ref).collect()
@@ -129,7 +129,7 @@ impl<R: Row> Table<R> {
     /// 1. If the owner is at its limit, all rows of that owner.
     /// 2. Otherwise, if the table is full, the row that expires first.
     /// 3. Otherwise, no row.
-    pub(super) fn displaceable(&self, row: &R) -> Vec<&R> {
+    pub(crate) fn displaceable(&self, row: &R) -> Vec<&R> {
         let owner = row.owner();
         let owner_ids: Vec<_> = owner.iter().flat_map(|owner| self.of_owner(owner)).collect();
         let ids = if owner_ids.len() >= R::PER_OWNER_MAX {

@@ -14,14 +14,12 @@ use super::{IncidentExt as _, UpdateExt as _};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::events::{event_id, kind_name};
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::events::{event_id, kind_name};
-use crate::monitoring::sentences::format_seconds;
 use crate::names::NoteRule;
-use crate::time::DurationExt as _;
-use crate::{LogTime, State, limits, rejection};
+use crate::{State, limits, rejection};
 
 /// What an opening or an escalation needs besides its event.
 pub(crate) struct Start<'a> {
@@ -156,26 +154,6 @@ impl Monitoring {
         }
         end.set_severity(Severity::Info);
         self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
-    }
-
-    /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
-    pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
-        let now = self.now();
-        let time_left = |end: LogTime| match (end - now).started_seconds() {
-            0 => String::new(),
-            seconds => format!(" for {}", format_seconds(seconds)),
-        };
-
-        if let Some(end) = self.maintenance_end(cluster, now) {
-            let why = format!("the cluster is in maintenance{}", time_left(end));
-            return closure(incident, "maintenance", &why);
-        }
-
-        let attributes = cluster.attributes.as_deref();
-        let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
-        let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
-        let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
-        closure(incident, "muted", &format!("the cluster was muted{duration}{reason}"))
     }
 
     /// Takes all current `problems` of a kind. Raises each of them, and resolves the open incidents

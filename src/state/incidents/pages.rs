@@ -16,7 +16,7 @@ use muster_log::{FleetEvent, IncidentBurst, IncidentKind};
 use super::progress::{progress_mut, queue_update};
 use super::{Incidents, UpdateExt as _, bits};
 use crate::LogTime;
-use crate::monitoring::events::event_id;
+use crate::events::event_id;
 use crate::time::DurationExt as _;
 
 /// How many incidents of a burst get their own page.

@@ -16,8 +16,8 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
-use crate::monitoring::attributes::invalid;
-use crate::{State, limits, rejection, secret};
+use crate::rejection::{self, invalid};
+use crate::{State, limits, secret};
 
 #[derive(Clone, Debug, Default)]
 pub struct AccessReports {

@@ -12,7 +12,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
-use crate::monitoring::attributes::invalid;
+use crate::rejection::invalid;
 use crate::secret::token_digest;
 use crate::{State, limits};
 

@@ -110,7 +110,7 @@ impl State {
     }
 
     /// Changes the row of a registered cluster, and notifies the watchers of the fleet.
-    pub(super) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
+    pub(crate) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
         self.management.clusters.modify(id, change);
         // The empty change only marks the cluster as changed.
         self.fleet.modify(id, |_| ());

@@ -7,40 +7,12 @@
 use muster_log::{ConditionKind as Kind, SyncReport};
 
 use super::checks::Checks;
-use crate::monitoring::cluster_health::protection;
+use crate::fleet::health::conditions::{AGENT_SILENT, CONDITIONS};
+use crate::fleet::health::protection;
 use crate::{LogTime, State};
-
-pub(crate) const AGENT_SILENT: &str = "its agent does not report";
-
-/// The name of each condition, and what an operator should do when it fails.
-#[rustfmt::skip]
-const CONDITIONS: [(Kind, &str, &str); 14] = [
-    (Kind::Agent, "agent", "Start the agent with the credentials of the last enrollment, and read its log."),
-    (Kind::Pachd, "pachd", "Check that pachd and its database run, and that the agent reaches pachd."),
-    (Kind::Auth, "auth", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that (with --force after a reinstallation), and give the agent the new credentials."),
-    (Kind::Token, "token", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that with its root token, and give the agent the new credentials."),
-    (Kind::Deployment, "deployment", "Run only one agent with these credentials, and enroll a copy of the cluster with its own ID. If the cluster was reinstalled, give the agent a new enrollment token."),
-    (Kind::License, "license", "Give the agent a new enrollment token, with which it registers pachd again. If you have enrolled the cluster by hand, repeat that."),
-    (Kind::Restore, "restore", "Lock or unlock each user that muster user list-locks names as lost, and run muster policy confirm."),
-    (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
-    (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
-    (Kind::Login, "login", "Give the agent --replace-login (in Helm, enrollment.replaceLogin) and a new enrollment token. If you have enrolled the cluster by hand, repeat that with --replace-login."),
-    (Kind::Client, "client", "Check that Muster's issuer is spelled correctly, and that pachd reaches it and trusts its CA; it reads a new CA only at a restart, so restart it. If that does not help, give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
-    (Kind::LicenseServer, "license-server", "Give the agent an address of Muster that pachd reaches. If you have enrolled the cluster by hand, repeat that with --enterprise-server-address."),
-    (Kind::Roles, "roles", "Correct the policy or the role that muster cluster describe lists as drift."),
-    (Kind::Settings, "settings", "Correct the addresses or the token that the agent was given, and check that the agent and pachd reach them."),
-];
 
 /// If one of these conditions fails, neither locks nor policies count as enforced.
 const BASICS: [Kind; 5] = [Kind::Agent, Kind::Pachd, Kind::Auth, Kind::Token, Kind::Deployment];
-
-pub fn name(kind: Kind) -> &'static str {
-    CONDITIONS.iter().find(|(other, ..)| *other == kind).map_or("", |(_, name, _)| name)
-}
-
-pub fn remedy(name: &str) -> Option<&'static str> {
-    CONDITIONS.iter().find(|(_, other, _)| *other == name).map(|(.., remedy)| *remedy)
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConditionOutcome {

@@ -76,7 +76,7 @@ impl State {
         });
     }
 
-    pub(super) fn has_second_agent(&self, row: &ManagedCluster, now: LogTime) -> bool {
+    pub(crate) fn has_second_agent(&self, row: &ManagedCluster, now: LogTime) -> bool {
         let age_max = self.report_period().times(SECOND_AGENT_PERIODS);
         row.second_agent_seen().is_some_and(|seen| now - seen <= age_max)
     }
@@ -109,7 +109,7 @@ impl State {
 
     /// Records that the cluster uses this server's issuer, so that a later change can be
     /// recognized.
-    pub(super) fn note_current_issuer(&mut self, id: &str) {
+    pub(crate) fn note_current_issuer(&mut self, id: &str) {
         if !self.has(Feature::LastingEnrollments) {
             return;
         }

@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::{
-    CreateEnrollmentToken, EnrollmentToken, ManagedCluster, Rejection, RejectionKind,
-    RevokeEnrollmentToken, UserLock, reply,
+    CreateEnrollmentToken, EnrolledAttributes, EnrollmentToken, ManagedCluster, Rejection,
+    RejectionKind, RevokeEnrollmentToken, SetClusterAttributes, UserLock, reply,
 };
 use prost::Message as _;
 
-use super::enrollment::attribute_change;
 use super::{ADMINISTRATOR, Management, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::identity::user::User;
+use crate::fleet::attribute_changes::AttributeChange;
+use crate::identity::accounts::User;
 use crate::level::Feature;
-use crate::monitoring::attributes::{AttributeChange, invalid};
 use crate::names::{NoteRule, check_visible};
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::rejection::{self, invalid};
+use crate::{LogTime, State, limits, secret};
 
 /// Bytes of a token's digest that form its ID.
 const ID_BYTES: usize = 6;
@@ -39,7 +39,7 @@ pub fn id_of(digest: &[u8]) -> String {
 }
 
 /// The name of a token in the audit log and in events.
-pub(super) fn token_name(id: &str) -> String {
+pub(crate) fn token_name(id: &str) -> String {
     format!("enrollment-token:{id}")
 }
 
@@ -66,13 +66,13 @@ impl EnrollmentTokens {
         Err(rejection::new(RejectionKind::EnrollmentTokenInvalid))
     }
 
-    pub(super) fn set(&mut self, token: EnrollmentToken) {
+    pub(crate) fn set(&mut self, token: EnrollmentToken) {
         self.by_id.insert(id_of(&token.digest), Arc::new(token));
     }
 
     /// Deletes the reusable tokens that have enrolled this cluster, except the token `kept_id`.
     /// They must neither bring a deleted cluster back, nor undo an enrollment with a newer token.
-    pub(super) fn delete_used_reusable(&mut self, cluster: &str, kept_id: Option<&str>) {
+    pub(crate) fn delete_used_reusable(&mut self, cluster: &str, kept_id: Option<&str>) {
         for (id, token) in &self.by_id.clone() {
             let has_enrolled = token.is_reusable && token.uses > 0 && token.cluster == cluster;
             if has_enrolled && kept_id != Some(id) {
@@ -99,24 +99,13 @@ impl EnrollmentTokens {
     }
 
     /// Lets the tokens work again that were suspended with this lock.
-    pub(super) fn resume_after(&mut self, lock: &UserLock) {
+    pub(crate) fn resume_after(&mut self, lock: &UserLock) {
         for token in self.clone().iter().filter(|token| token.is_suspended) {
             let mut names = lock.spellings.iter().chain([&lock.user]);
             if names.any(|name| UserName::are_same(name, &token.created_by)) {
                 self.set(EnrollmentToken { is_suspended: false, ..token.clone() });
             }
         }
-    }
-}
-
-impl State {
-    /// The reusable tokens that a lock of the person with this name would end.
-    pub fn reusable_tokens_of(&self, name: &str) -> Vec<&EnrollmentToken> {
-        let Ok(person) = self.find_person(name) else { return Vec::new() };
-        let is_own = |token: &&EnrollmentToken| {
-            token.is_reusable && self.time <= token.expires() && person.has_name(&token.created_by)
-        };
-        self.management.enrollment_tokens.iter().filter(is_own).collect()
     }
 }
 
@@ -243,5 +232,16 @@ impl ReplicatedCommand for RevokeEnrollmentToken {
             return Err(rejection::new(RejectionKind::EnrollmentTokenUnknown));
         }
         Ok(DONE)
+    }
+}
+
+/// Converts the attributes to the command that would set them. Its list of clusters stays empty.
+pub(crate) fn attribute_change(attributes: Option<&EnrolledAttributes>) -> SetClusterAttributes {
+    let EnrolledAttributes { region, tier, labels } = attributes.cloned().unwrap_or_default();
+    SetClusterAttributes {
+        region: if region.is_empty() { None } else { Some(region) },
+        tier: if tier.is_empty() { None } else { Some(tier) },
+        set_labels: labels,
+        ..SetClusterAttributes::default()
     }
 }

@@ -17,8 +17,8 @@ use muster_log::{Rejection, RejectionKind, UserLock};
 
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
-use crate::monitoring::attributes::invalid;
-use crate::{LogTime, State, limits, rejection};
+use crate::rejection::{self, invalid};
+use crate::{LogTime, State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
@@ -59,7 +59,7 @@ impl Locks {
 
     /// The active and ended locks that are named after this principal, ignoring case. There can be
     /// several, because a lock from below feature level 4 ignores only the case of ASCII letters.
-    pub(super) fn named_after<'a>(
+    pub(crate) fn named_after<'a>(
         &'a self,
         user: &str,
     ) -> impl Iterator<Item = &'a UserLock> + use<'a> {

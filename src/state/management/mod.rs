@@ -13,23 +13,19 @@ mod announced_ca;
 mod checks;
 pub mod clusters;
 pub mod conditions;
-pub(crate) mod connector_locks;
 mod continuity;
-mod derived_groups;
-mod enrollment;
 pub mod enrollment_tokens;
+pub(crate) mod failures;
 mod license_delivery;
-mod locking;
 pub mod locks;
 pub mod policies;
 mod records;
 pub mod reports;
 pub mod restores;
 mod rollbacks;
-mod rotation;
+pub(crate) mod rotation;
 pub mod sign_outs;
 pub mod sync;
-mod unlocking;
 pub mod users;
 
 use std::collections::BTreeSet;
@@ -69,7 +65,7 @@ pub struct Management {
     /// [`restores`]. Maps the case-folded name to the name as it was reported.
     pub(crate) orphaned_locks: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,
-    policies: Policies,
+    pub(crate) policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,
     pub(super) locks: Locks,
     pub(crate) users: KnownUsers,
@@ -171,7 +167,7 @@ impl State {
 
     /// Checks permissions that a command needs in addition to its access rule. Every caller passes
     /// while auth is off.
-    fn require_permissions(
+    pub(crate) fn require_permissions(
         &self,
         caller: &Principal,
         permissions: &[Permission],
@@ -184,7 +180,7 @@ impl State {
 }
 
 /// Rejects a command of this module while older replicas may be in the group.
-fn require_management(state: &State) -> Result<(), Rejection> {
+pub(crate) fn require_management(state: &State) -> Result<(), Rejection> {
     state.require(Feature::CentralManagement)
 }
 

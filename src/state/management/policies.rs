@@ -21,14 +21,14 @@ use crate::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, Principal};
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
+use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
-use crate::monitoring::attributes::{Attributes, invalid};
 use crate::names::{NoteRule, check_visible};
+use crate::rejection::{self, invalid};
 use crate::secret::Digest;
-use crate::selector;
-use crate::selector::Selector;
 use crate::selector::keyed::KeyedSelector;
-use crate::{LogTime, State, limits, rejection, versions};
+use crate::selector::{self, Selector};
+use crate::{LogTime, State, limits, versions};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -229,7 +229,7 @@ impl Policies {
     }
 
     /// Whether this change of attributes changes the set of policies that select a cluster.
-    pub(super) fn selection_differs(
+    pub(crate) fn selection_differs(
         &self,
         id: &str,
         before: Option<&Attributes>,

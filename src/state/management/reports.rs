@@ -23,16 +23,16 @@ use prost::Message as _;
 
 use super::conditions::{ConditionOutcome, applied_locks};
 use super::locks::check_user;
-use super::require_management;
 use super::rotation::agent_name;
+use super::{failures, require_management};
 use crate::access::AccessRule;
-use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::earlier_levels::management::observation_at_level_5;
+use crate::fleet::health::protection;
 use crate::level::Feature;
-use crate::monitoring::cluster_health::protection;
 use crate::secret::{self, cluster_secret_digest};
+use crate::texts::sanitized;
 use crate::time::DurationExt as _;
 use crate::{LogTime, State, limits};
 
@@ -264,9 +264,9 @@ impl State {
         });
 
         let before = self.protection(id).unwrap_or(&fresh);
-        let mut failures = protection::failures(before, conditions, now);
+        let mut failures = failures::failures(before, conditions, now);
         if self.has(Feature::CompleteConditions) {
-            protection::mark_unannounced(before, &mut failures);
+            failures::mark_unannounced(before, &mut failures);
         }
 
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };

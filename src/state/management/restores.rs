@@ -227,3 +227,14 @@ pub(super) fn span(after: LogTime, until: LogTime) -> LostTime {
 pub(super) fn contains(span: &LostTime, time: LogTime) -> bool {
     span.after() < time && time < span.until()
 }
+
+impl State {
+    /// The accounts do not know the ID tokens that were issued in the lost time.
+    pub(crate) fn note_lost_id_tokens(&mut self) {
+        if !self.has(Feature::ClusterKeys) {
+            return self.note_lost_id_tokens_at_level_4();
+        }
+
+        self.identity.cluster_keys.note_unrecorded_tokens(self.time);
+    }
+}

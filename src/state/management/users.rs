@@ -83,7 +83,7 @@ impl KnownUsers {
     }
 
     /// The users whose groups have changed after a revision, oldest change first.
-    pub(super) fn changed_after(&self, revision: u64) -> impl Iterator<Item = &KnownUser> {
+    pub(crate) fn changed_after(&self, revision: u64) -> impl Iterator<Item = &KnownUser> {
         let newer = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
         newer.map(|(_, user)| user.as_ref())
     }

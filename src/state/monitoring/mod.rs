@@ -19,13 +19,12 @@
 //! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
 pub(crate) mod alarms;
-pub mod attributes;
-pub mod availability;
+mod cluster_changes;
 pub mod cluster_health;
 mod cluster_incidents;
 mod commands;
-pub mod events;
 pub mod evidence;
+mod heartbeats;
 pub mod muster_health;
 pub mod sentences;
 pub mod silences;
@@ -33,22 +32,16 @@ pub mod silences;
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
 use muster_log::record::Kind;
-use muster_log::{
-    self as log, DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords,
-    GroupMemberState, MonitoringRecord,
-};
+use muster_log::{self as log, FleetEvent, FleetEventRecords, GroupMemberState, MonitoringRecord};
 
-use self::attributes::Attributes;
-use self::availability::timeline::Timeline;
-use self::events::EventLog;
 use self::evidence::absence::GRACE_DEFAULT;
 use self::muster_health::own_outages::Outages;
 use self::muster_health::own_timeline;
 use self::silences::windows::MaintenanceWindows;
 use crate::earlier_levels::monitoring::level2::{Disruptions, EventWindows};
-use crate::fleet::{Cluster, Fleet};
+use crate::events::EventLog;
+use crate::fleet::health::timeline::Timeline;
 use crate::incidents::Incidents;
 use crate::level::{AppliedEntry, Feature};
 use crate::snapshot::{RecordChunks, StateLoadError};
@@ -201,43 +194,5 @@ impl Monitoring {
 
     pub(crate) fn load_events(&mut self, records: FleetEventRecords) -> Result<(), StateLoadError> {
         self.events.load_events(records.events)
-    }
-}
-
-/// An event of a cluster, without its number, time and index.
-pub(crate) fn cluster_event(kind: FleetEventKind, id: &str, cluster: &Cluster) -> FleetEvent {
-    FleetEvent {
-        kind: kind.into(),
-        subject: id.to_owned(),
-        region: cluster.region().to_owned(),
-        tier: cluster.tier().to_owned(),
-        ..FleetEvent::default()
-    }
-}
-
-/// Attributes of deleted clusters with the time of their deletion, for a later registration with the
-/// same ID.
-pub(crate) type DeletedAttributes = OrdMap<Arc<str>, (LogTime, Arc<Attributes>)>;
-
-impl Fleet {
-    pub(crate) fn monitoring_records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
-        let deleted = self.deleted_attributes.iter().map(|(id, (deleted, attributes))| {
-            log::DeletedAttributes {
-                id: id.as_ref().to_owned(),
-                deleted_us: deleted.as_micros(),
-                attributes: Some(attributes.to_proto()),
-            }
-        });
-        let deleted = RecordChunks::of(deleted)
-            .map(|clusters| Kind::DeletedAttributes(DeletedAttributesRecords { clusters }));
-        self.monitoring.records().chain(deleted)
-    }
-
-    pub(crate) fn load_deleted_attributes(&mut self, records: DeletedAttributesRecords) {
-        for record in records.clusters {
-            let attributes = Attributes::load(&record.attributes.unwrap_or_default());
-            let deleted = (LogTime::from_micros(record.deleted_us), Arc::new(attributes));
-            self.deleted_attributes.insert(Arc::from(record.id), deleted);
-        }
     }
 }

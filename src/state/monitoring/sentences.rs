@@ -2,12 +2,13 @@
 
 use muster_log::{Downtime, DowntimeCause, FleetEvent, FleetEventKind as Kind};
 use muster_types::component::Component;
-pub use muster_types::component::LOCKED_OUT;
 
+use super::Monitoring;
 use crate::fleet::Cluster;
-use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::status::Status;
+use crate::fleet::health::status::Status;
+use crate::texts::format_seconds;
 use crate::time::LogTime;
+pub use muster_types::component::LOCKED_OUT;
 
 /// The reason of a quorum alert whose sender cannot tell whether the other voters are down.
 pub const CUT_OFF: &str = "cut off";
@@ -349,13 +350,4 @@ fn maintenance(name: &str) -> String {
 
 fn all_if_empty(selector: &str) -> &str {
     if selector.is_empty() { "all clusters" } else { selector }
-}
-
-/// Formats a duration in its one or two largest units.
-pub fn format_seconds(seconds: u64) -> String {
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        _ => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
-    }
 }

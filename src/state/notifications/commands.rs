@@ -1,33 +1,25 @@
-//! The commands that change a receiver, and that record what was delivered to it.
+//! The commands that add, change and remove a receiver.
 //!
-//! - A receiver's `position` is the sequence number up to which it is done with the events that
-//!   belong to no incident. Updates of incidents track their own deliveries.
-//! - An update is *skipped* when the leader gives it up. A failure without a further attempt has
-//!   no `next` time.
-//! - A [`RecordDeliveries`] names the receiver's `id`, so a new ID rejects the results of requests
+//! - The result of a delivery names the receiver's `id`, so a new ID rejects the results of requests
 //!   that are still running. A new `revision` makes the leader end its delays.
 //! - *Sealed* means encrypted with the data key.
 
-use std::sync::Arc;
-
 use muster_log::{
-    DeliveryResult, FailedDelivery, Incident, IncidentChange, ReceiverKind, ReceiverRecord,
-    ReceiverSettings, RecordDeliveries, ReencryptReceiver, Rejection, RejectionKind,
-    RemoveReceiver, RetryDeliveries, SetReceiver, reply,
+    ReceiverKind, ReceiverRecord, ReceiverSettings, Rejection, RejectionKind, RemoveReceiver,
+    RetryDeliveries, SetReceiver, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use super::recipients::{addresses_of, recipient_view, recipients_of, with_view};
-use super::{UrlForm, bit_of, check, needs_incidents, urls_of};
+use super::recipients::addresses_of;
+use super::{UrlForm, bit_of, check, needs_incidents};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::incidents::{IncidentExt as _, Recipient};
-use crate::level::{AppliedEntry, Feature};
-use crate::monitoring::attributes::invalid;
-use crate::monitoring::events::severity_name;
+use crate::events::severity_name;
+use crate::level::Feature;
+use crate::rejection::{self, invalid};
 use crate::time::{LogTime, TICK};
-use crate::{State, limits, rejection};
+use crate::{State, limits};
 
 /// Only administrators have this permission.
 const OPERATOR_CHANGE: AccessRule =
@@ -272,250 +264,4 @@ impl ReplicatedCommand for RetryDeliveries {
         resume_and_store(state, receiver);
         Ok(DONE)
     }
-}
-
-impl ReplicatedCommand for RecordDeliveries {
-    const ACCESS: AccessRule = AccessRule::Internal;
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        None
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let receiver = Arc::clone(state.receivers.require(&self.name)?);
-        let is_known =
-            receiver.id == self.id && recipients_of(&receiver, state).contains(&self.recipient);
-        if !is_known {
-            return Err(rejection::with_subject(RejectionKind::ReceiverUnknown, &self.name));
-        }
-
-        // The view is a copy of the receiver with only the recipient that the command is about.
-        let mut view = recipient_view(&receiver, self.recipient);
-        let position = view.position.max(self.position);
-        check_deliveries(self, position, state)?;
-
-        view.position = position;
-        record_attempts(self, &mut view, state.time);
-        record_updates(self, &mut view, Recipient::new(&receiver, self.recipient), state);
-        record_times(self, &mut view, state.time);
-
-        let is_accepted = self.result.as_ref().is_some_and(|result| result.error.is_empty());
-        let is_mail_deliverable_again = is_accepted && state.has_undeliverable_mail(&view);
-        let mut receiver = with_view(&receiver, self.recipient, view);
-        if is_mail_deliverable_again {
-            state.repeat_skipped(&mut receiver);
-        }
-        state.receivers.insert(receiver);
-
-        // A disabled receiver gets its incident in the same log entry, so readers see both together.
-        if self.disable {
-            state.evaluate_receivers();
-        }
-        Ok(DONE)
-    }
-}
-
-/// Checks that the command is within its limits, and that neither its failures nor the receiver's
-/// new `position` are ahead of the events.
-fn check_deliveries(
-    command: &RecordDeliveries,
-    position: u64,
-    state: &State,
-) -> Result<(), Rejection> {
-    let last_event = state.fleet.monitoring().events().last();
-    let failed_event_max = if state.has(Feature::Incidents) { last_event } else { position };
-    let is_ahead =
-        position > last_event || command.failed.iter().any(|it| it.event > failed_event_max);
-    if is_ahead {
-        return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "position"));
-    }
-
-    if command.failed.len() > limits::FAILED_DELIVERIES_MAX {
-        let limit = u64::try_from(limits::FAILED_DELIVERIES_MAX).unwrap_or(u64::MAX);
-        return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
-    }
-    if command.delivered.len() > limits::INCIDENTS_PER_COMMAND_MAX {
-        return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
-    }
-    let errors = command.failed.iter().map(|it| &it.error);
-    for error in errors.chain(command.result.iter().map(|it| &it.error)) {
-        limits::check_text("error", error, limits::DELIVERY_ERROR_BYTES_MAX)?;
-    }
-
-    Ok(())
-}
-
-/// Updates the list of failed deliveries, and records the result of the last attempt.
-fn record_attempts(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
-    receiver.failed.retain(|failed| !command.settled.contains(&failed.event));
-    for failed in &command.failed {
-        add_failed(&mut receiver.failed, failed.clone());
-    }
-    if let Some(result) = &command.result {
-        record_result(receiver, result, now);
-    }
-    receiver.disabled |= command.disable;
-}
-
-/// Marks the updates of incidents as accepted or skipped. The receiver notes since when it skips,
-/// and the highest severity, because both decide the incident about the receiver itself.
-fn record_updates(
-    command: &RecordDeliveries,
-    receiver: &mut ReceiverRecord,
-    recipient: Recipient,
-    state: &mut State,
-) {
-    if !state.has(Feature::SeparateDeliveries) {
-        return state.fleet.monitoring.incidents.deliver_at_level_3(command, recipient);
-    }
-
-    let incidents = &mut state.fleet.monitoring.incidents;
-    for update in &command.delivered {
-        incidents.deliver(update, recipient);
-        if update.is_skipped
-            && let Some(incident) = incidents.get(update.incident)
-            && has_skipped_start_or_end(recipient, incident)
-        {
-            receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
-        }
-    }
-
-    let has_given_up = command.failed.iter().any(|failed| failed.next().is_none());
-    if has_given_up && receiver.skipped().is_none() {
-        receiver.set_skipped(state.time);
-    }
-}
-
-fn has_skipped_start_or_end(recipient: Recipient, incident: &Incident) -> bool {
-    incident.updates.iter().any(|update| {
-        recipient.has_skipped(update) && update.change() != IncidentChange::Acknowledged
-    })
-}
-
-/// Records since when the receiver fails, until when it pauses, and when it last got a repetition,
-/// such as a reminder.
-fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
-    match command.is_failing {
-        Some(true) if receiver.failing_since().is_none() => {
-            receiver.set_failing_since(now);
-        }
-        Some(false) => receiver.set_failing_since(None),
-        Some(true) | None => (),
-    }
-    receiver.set_paused_until(command.paused_until().unwrap_or(receiver.paused_until()));
-    if command.has_repeated {
-        receiver.set_repeated(now);
-    }
-}
-
-/// Adds or replaces a failed delivery. The list stays sorted by event. Above its limit, the oldest
-/// failure that was given up is removed, or else the oldest of all.
-fn add_failed(failures: &mut Vec<FailedDelivery>, failed: FailedDelivery) {
-    match failures.binary_search_by_key(&failed.event, |it| it.event) {
-        Ok(at) => {
-            if let Some(current) = failures.get_mut(at) {
-                *current = failed;
-            }
-        }
-        Err(at) => failures.insert(at, failed),
-    }
-    if failures.len() > limits::FAILED_DELIVERIES_MAX {
-        let oldest_given_up = failures.iter().position(|failure| failure.next().is_none());
-        failures.remove(oldest_given_up.unwrap_or(0));
-    }
-}
-
-fn record_result(receiver: &mut ReceiverRecord, result: &DeliveryResult, now: LogTime) {
-    if !urls_of(receiver).contains(&result.url) {
-        return;
-    }
-    receiver.results.retain(|it| it.url != result.url);
-    receiver.results.push(result.clone().with_time(now));
-}
-
-impl ReplicatedCommand for ReencryptReceiver {
-    const ACCESS: AccessRule = AccessRule::Internal;
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, state: &State) -> Option<String> {
-        Some(resource(&self.name, state))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let receiver = state.receivers.require(&self.name)?.as_ref().clone();
-        let receiver = reencrypted(receiver, self, state.entry())?;
-
-        state.receivers.insert(receiver);
-        Ok(DONE)
-    }
-}
-
-/// One command replaces either the credentials, or the URLs, or the secrets of a webhook.
-fn reencrypted(
-    receiver: ReceiverRecord,
-    command: &ReencryptReceiver,
-    entry: AppliedEntry,
-) -> Result<ReceiverRecord, Rejection> {
-    if !entry.has(Feature::EncryptedReceiverUrls) {
-        return with_reencrypted_secrets(receiver, command);
-    }
-    if !command.credentials_sealed.is_empty() {
-        with_reencrypted_credentials(receiver, command)
-    } else if !command.urls.is_empty() {
-        with_reencrypted_urls(receiver, command)
-    } else {
-        with_reencrypted_secrets(receiver, command)
-    }
-}
-
-fn with_reencrypted_secrets(
-    receiver: ReceiverRecord,
-    command: &ReencryptReceiver,
-) -> Result<ReceiverRecord, Rejection> {
-    let secret_sealed = command.secret_sealed.clone();
-    let previous_secret_sealed = command.previous_secret_sealed.clone();
-    limits::check_encrypted("secret", &secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
-    limits::check_size(
-        "previous_secret",
-        previous_secret_sealed.len(),
-        limits::ENCRYPTED_BYTES_MAX,
-    )?;
-    Ok(ReceiverRecord { secret_sealed, previous_secret_sealed, ..receiver })
-}
-
-fn with_reencrypted_credentials(
-    receiver: ReceiverRecord,
-    command: &ReencryptReceiver,
-) -> Result<ReceiverRecord, Rejection> {
-    let credentials_sealed = command.credentials_sealed.clone();
-    limits::check_encrypted("credentials", &credentials_sealed, limits::ENCRYPTED_BYTES_MAX)?;
-    if command.revision != receiver.revision {
-        return Err(invalid("credentials", "the receiver was changed"));
-    }
-
-    Ok(ReceiverRecord { credentials_sealed, ..receiver })
-}
-
-/// Replaces the stored form of each URL, also in the results, which name their URL by that form.
-fn with_reencrypted_urls(
-    mut receiver: ReceiverRecord,
-    command: &ReencryptReceiver,
-) -> Result<ReceiverRecord, Rejection> {
-    let mut settings = receiver.settings.take().unwrap_or_default();
-    let previous = std::mem::replace(&mut settings.urls, command.urls.clone());
-    if command.revision != receiver.revision || previous.len() != settings.urls.len() {
-        return Err(invalid("urls", "the receiver was changed"));
-    }
-    check(&settings, UrlForm::PlainOrEncrypted)?;
-
-    let recipient_results =
-        receiver.recipients.iter_mut().flat_map(|recipient| &mut recipient.results);
-    for result in receiver.results.iter_mut().chain(recipient_results) {
-        let mut replacements = previous.iter().zip(&settings.urls);
-        if let Some((_, new_url)) = replacements.find(|(old_url, _)| **old_url == result.url) {
-            result.url.clone_from(new_url);
-        }
-    }
-    Ok(ReceiverRecord { settings: Some(settings), ..receiver })
 }

@@ -2,8 +2,10 @@
 //! notifications, see `actors::notifier`.
 
 mod commands;
+mod deliveries;
 mod failures;
 mod recipients;
+mod reencryption;
 mod routing;
 
 use std::sync::Arc;
@@ -18,12 +20,12 @@ use muster_log::{
 pub use self::commands::{has_new_destination, resource as audited_resource};
 pub use self::recipients::{addresses_of, recipient_view, recipients_of};
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
+use crate::events::EventLog;
 use crate::level::Feature;
-use crate::monitoring::attributes::invalid;
-use crate::monitoring::events::EventLog;
+use crate::rejection::{self, invalid};
 use crate::selector::{Selector, is_label_value};
 use crate::snapshot::{RecordChunks, StateLoadError};
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits};
 
 /// A stored URL has this prefix if it is encrypted.
 pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";

@@ -12,11 +12,11 @@ use muster_log::{
 
 use super::Receivers;
 use crate::State;
+use crate::events::is_about_cluster;
 use crate::fleet::Cluster;
+use crate::fleet::tiers::loss_severity;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::cluster_health::evaluation::loss_severity;
-use crate::monitoring::events::is_about_cluster;
 use crate::selector::{CLUSTER_ID, Selector};
 
 /// The filter of a receiver: its minimum severity, its regions and its selector of labels.

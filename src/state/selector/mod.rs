@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use muster_log::Rejection;
 
 use crate::level::Feature;
-use crate::monitoring::attributes::invalid;
+use crate::rejection::invalid;
 use crate::{State, limits};
 
 /// Keys of selectors for the attributes with these names, which no label can have.

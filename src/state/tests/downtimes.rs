@@ -1,8 +1,8 @@
 //! What maintenance and outages excuse. Times are minutes, and a heartbeat is due at 1, 61, 121 and so on.
 
 use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
+use muster_state::fleet::health::timeline::Liveness;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::availability::timeline::Liveness;
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored};

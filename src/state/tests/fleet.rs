@@ -1,9 +1,7 @@
 use expect_test::expect;
-use muster_log::BeatOutcome;
 use muster_log::command::Kind;
-use muster_state::license::StoredLicense;
 use muster_state::secret::cluster_secret_digest;
-use muster_state::{LogTime, State, fleet, level, limits};
+use muster_state::{State, fleet, level, limits};
 
 use super::{ScriptReplica, check, command, format_reply};
 

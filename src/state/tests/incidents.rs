@@ -7,8 +7,8 @@ use muster_log::command::Kind;
 use muster_log::{Caller, Command, FleetEventKind, Internal};
 use muster_notifications::dispatcher::Dispatcher;
 use muster_notifications::message::{Message, Notice};
+use muster_state::events::kind_name;
 use muster_state::incidents::{IncidentExt as _, UpdateExt};
-use muster_state::monitoring::events::kind_name;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State, level};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use muster_log::command::Kind;
 use muster_log::{RecordCalls, ServedCall};
-use muster_state::monitoring::availability::totals::Totals;
+use muster_state::fleet::health::totals::Totals;
 use muster_state::{LogTime, State, invariants, level, limits};
 use prost::Message as _;
 

@@ -9,16 +9,15 @@ mod times;
 
 use std::collections::BTreeSet;
 
+pub use self::end::{plan_end, remaining_warning};
+pub use self::set::{RECURRING_NAME, changed_entries, plan_set};
 use muster_log::{RejectionKind, Silence, SilenceChange};
 use muster_proto::v1::{MaintenanceWindow, SilenceResult};
 use muster_replica::CallError;
-use muster_state::monitoring::attributes::invalid;
 use muster_state::monitoring::silences::immediate::may_be_by;
-use muster_state::{LogTime, rejection, versions};
+use muster_state::rejection::{self, invalid};
+use muster_state::{LogTime, versions};
 use tonic::Status;
-
-pub use self::end::{plan_end, remaining_warning};
-pub use self::set::{RECURRING_NAME, changed_entries, plan_set};
 
 /// Entries and IDs in a result.
 pub const RESULT_ITEMS_MAX: usize = 100;

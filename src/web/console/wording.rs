@@ -1,6 +1,6 @@
 //! The API's texts are also read by programs. Pages show their constants and durations in plain words.
 
-use muster_state::monitoring::events::{all_kinds, kind_name};
+use muster_state::events::{all_kinds, kind_name};
 use muster_state::monitoring::sentences::UNOBSERVED;
 use muster_text::go_duration;
 use muster_views::fleet::{STATES, state_name};

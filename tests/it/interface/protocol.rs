@@ -1,7 +1,7 @@
 //! RPCs, their messages, and the types of events.
 
 use muster_log::FleetEventKind;
-use muster_state::monitoring::events::kind_name;
+use muster_state::events::kind_name;
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};

@@ -100,7 +100,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         let remedy = if down().contains(&id) {
             "which repairs the OIDC client"
         } else {
-            muster_state::management::conditions::remedy(id.split('.').next().unwrap()).unwrap()
+            muster_state::fleet::health::conditions::remedy(id.split('.').next().unwrap()).unwrap()
         };
         wait::until(&format!("the message about {id}"), || {
             receiver

@@ -6,7 +6,7 @@ use std::time::Duration;
 use muster_log::Downtime;
 use muster_proto::v1::{Availability, ClusterDowntime, ClusterReport, DailyTotal};
 use muster_state::LogTime;
-use muster_state::monitoring::availability::timeline::{Liveness, Timeline};
+use muster_state::fleet::health::timeline::{Liveness, Timeline};
 use muster_state::monitoring::sentences::downtime_cause;
 
 /// `None` if nothing is known about the period, which must not end in the future.

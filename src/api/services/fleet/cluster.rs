@@ -5,12 +5,12 @@ use muster_proto::v1::{
     ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
     IntervalSource, OutageIncident, ProbeOutcome, ProbeResult,
 };
+use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::record;
+use muster_state::fleet::health::status::Status as Health;
+use muster_state::fleet::tiers::{PRODUCTION, loss_severity};
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::cluster_health::evaluation::{PRODUCTION, loss_severity};
-use muster_state::monitoring::cluster_health::record;
-use muster_state::monitoring::cluster_health::status::Status as Health;
-use muster_state::monitoring::events::severity_name;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};

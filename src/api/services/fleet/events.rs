@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use muster_log as log;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
-use muster_state::monitoring::events::{
+use muster_state::events::{
     EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
 };
 use muster_state::monitoring::sentences::event_sentence;

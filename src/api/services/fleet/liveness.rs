@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_proto::v1::{self, FleetCluster, LivenessCount};
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::status::Status as Health;
+use muster_state::fleet::health::timeline::Liveness;
 use muster_state::level::Feature;
-use muster_state::monitoring::availability::timeline::Liveness;
-use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_state::{LogTime, State};
 use muster_views::urgency::{self, ListPart, OutagePhase};
 

@@ -10,8 +10,8 @@ use muster_proto::v1::{
 };
 use muster_replica::CallError;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::status::Status as Health;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_state::notifications::Route;
 use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;

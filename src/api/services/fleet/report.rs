@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
+use muster_state::fleet::health::timeline::Timeline;
 use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_clusters};
 use muster_state::level::Feature;
-use muster_state::monitoring::availability::timeline::Timeline;
 use muster_state::time::TICK;
 use muster_state::{LogTime, State};
 use prost::Message as _;

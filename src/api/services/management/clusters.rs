@@ -1,7 +1,6 @@
 //! The managed state of clusters, the delivery of the license, and requests to rotate secrets.
 
-use muster_log as log;
-use muster_log::RequestRotation;
+use muster_log::{self as log, RequestRotation};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{
     ClusterCondition, ClusterManagement, ClusterSample, GetLicenseDeliveryRequest,
@@ -11,7 +10,8 @@ use muster_proto::v1::{
 use muster_replica::Call;
 use muster_replica::status::{partly_done, required};
 use muster_state::fleet::Cluster;
-use muster_state::management::conditions::{self, Condition, ConditionOutcome, Conditions};
+use muster_state::fleet::health::conditions;
+use muster_state::management::conditions::{Condition, ConditionOutcome, Conditions};
 use muster_state::{LogTime, State, limits};
 use prost_types::Timestamp;
 use tonic::Status;

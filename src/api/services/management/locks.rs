@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_log as log;
-use muster_log::{LockUser, ReleaseFromLock, UnlockUser};
+use muster_log::{self as log, LockUser, ReleaseFromLock, UnlockUser};
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, DescribeLockResponse, ListLocksRequest, ListLocksResponse,
     LockState, LockStatus, LockUserRequest, LockUserResponse, ProbeOutcome, ReleaseFromLockRequest,
@@ -14,10 +13,10 @@ use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::management::locks::{check_user, was_locked};
-use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_views::shell::quote;
 use tonic::Status;
 

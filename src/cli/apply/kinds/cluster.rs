@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{AgentReport, Label};
 use muster_proto::v1::{FleetCluster, IntervalSource, ListRequest, SetAttributesRequest};
+use muster_state::fleet::attributes::check_report;
 use muster_state::limits;
-use muster_state::monitoring::attributes::check_report;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;

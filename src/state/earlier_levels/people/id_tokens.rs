@@ -2,8 +2,7 @@
 
 use muster_log::{Account, Grant};
 
-use crate::identity::accounts::AccountRef;
-use crate::identity::user::User;
+use crate::identity::accounts::{AccountRef, User};
 use crate::level::Feature;
 use crate::{State, limits};
 
@@ -26,11 +25,7 @@ impl State {
         account.set_other_tokens(tokens);
         self.identity.sign_ins.accounts.set(account);
     }
-    pub(crate) fn note_lost_id_tokens_at_level_4(&mut self) {
-        if self.has(Feature::Accounts) {
-            self.identity.keys.note_unrecorded_tokens(self.time);
-        }
-    }
+
     /// Includes every account that has used one of the user's addresses.
     pub(crate) fn accounts_with_tokens_at_level_4(&self, user: &User) -> Vec<&Account> {
         let may_name_user = |account: &&Account| {

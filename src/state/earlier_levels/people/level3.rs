@@ -13,10 +13,10 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand as _;
 use crate::identity::IdentityState;
-use crate::identity::end_access::Ended;
 use crate::identity::grants::principal_of;
 use crate::identity::table::Row as _;
 use crate::level::Feature;
+use crate::people::end_access::Ended;
 use crate::{LogTime, State, limits};
 
 /// How many tokens of one spelling the log entry of a lock deletes. Further tokens become invalid

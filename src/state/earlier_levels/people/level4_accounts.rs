@@ -10,9 +10,8 @@ use std::collections::BTreeSet;
 use muster_log::Person;
 
 use crate::auth::user_name::UserName;
-use crate::identity::accounts::AccountRef;
+use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::{add_address, note_first_uses};
-use crate::identity::user::User;
 use crate::{LogTime, State, limits};
 
 /// An account has signed in with an address.

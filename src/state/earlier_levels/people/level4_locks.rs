@@ -10,14 +10,14 @@ use muster_log::{
 
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::identity::accounts::{AccountRef, ClaimsSource};
-use crate::identity::end_access::Scope;
+use crate::identity::accounts::{AccountRef, User};
 use crate::identity::grants::user_of;
-use crate::identity::user::User;
 use crate::level::Feature;
 use crate::management::policies::is_mistyped_user;
 use crate::management::{Management, sorted_distinct};
-use crate::monitoring::attributes::invalid;
+use crate::people::end_access::Scope;
+use crate::provider::claims::ClaimsSource;
+use crate::rejection::invalid;
 use crate::{LogTime, State, limits};
 
 impl Management {

@@ -8,8 +8,8 @@
 
 use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
-use super::alarm::Trouble;
 use super::majority::{Scope, Share, disruption_severity};
+use crate::fleet::health::alarm::Trouble;
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
 use crate::level::Feature;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use muster_log::{IncidentKind, Severity};
 use muster_types::component::Component;
 
+use crate::fleet::health::timeline::Liveness;
+use crate::fleet::tiers::PRODUCTION;
 use crate::fleet::{Cluster, Fleet, OWN_ID};
-use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::evaluation::PRODUCTION;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;

@@ -1,7 +1,6 @@
 //! Decides from the timelines when somebody is warned or paged: `paging` for one cluster, and
 //! `disruption` for a region or the fleet.
 
-pub(crate) mod alarm;
 mod disruption;
 mod majority;
 mod paging;

@@ -20,14 +20,14 @@ use std::time::Duration;
 use muster_log::Downtime;
 use muster_types::component::Component;
 
-use super::alarm::{Alarm, Stage, Trouble};
 use super::recent_trouble::{Spell, total};
 use crate::fleet::Cluster;
+use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
-use crate::monitoring::cluster_health::status::Status;
 use crate::time::{DurationExt as _, LogTime};
 
 /// Trouble within this time adds up.

@@ -5,12 +5,12 @@ use std::time::Duration;
 use muster_log::{self as log, FleetEventKind, IncidentKind};
 use muster_types::component::Component;
 
-use super::alarm::Trouble;
 use crate::fleet::Cluster;
+use crate::fleet::health::alarm::Trouble;
+use crate::fleet::health::timeline::Liveness;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::Liveness;
 use crate::time::LogTime;
 
 /// A time in which a cluster was down or absent.

@@ -9,28 +9,20 @@
 use std::time::Duration;
 
 use muster_hooks::mutant;
-use muster_log::{ConditionKind, FleetEventKind, Severity};
+use muster_log::{ConditionKind, FleetEventKind};
 
-use super::record::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence};
-use super::status::Status;
 use crate::earlier_levels::monitoring::level2::heartbeats::interval_ms_at_level_2;
 use crate::fleet::Cluster;
+use crate::fleet::health::alarm::Alarm;
+use crate::fleet::health::record::{
+    ClusterHealth, GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
+};
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::{CurrentDowntime, Liveness, Outage};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::Alarm;
-use crate::monitoring::availability::timeline::{CurrentDowntime, Liveness};
 use crate::monitoring::evidence::absence::Absence;
-use crate::monitoring::muster_health::own_outages::Outage;
 use crate::time::{DurationExt as _, LogTime, TICK};
-
-/// The tier whose lost clusters are critical.
-pub const PRODUCTION: &str = "production";
-
-/// Whether somebody has probably meant [`PRODUCTION`], the only tier whose losses are critical.
-pub fn resembles_production(tier: &str) -> bool {
-    let lower = tier.to_ascii_lowercase();
-    tier != PRODUCTION && (lower.starts_with("prod") || ["prd", "live"].contains(&lower.as_str()))
-}
 
 /// A cluster is unobserved after this many intervals and grace periods without a heartbeat: later
 /// than it would be LOST after one excused heartbeat.
@@ -40,7 +32,7 @@ const UNOBSERVED_PERIODS: u64 = 15;
 /// A cluster without an agent is restarting if it sends this many times more heartbeats than expected.
 const RESTART_FACTOR: u64 = 6;
 
-/// The health that a cluster should have. [`ClusterHealth`](crate::monitoring::cluster_health::record::ClusterHealth) stores
+/// The health that a cluster should have. [`ClusterHealth`](crate::fleet::health::record::ClusterHealth) stores
 /// it, and explains the fields that both have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
@@ -411,7 +403,46 @@ pub(crate) fn event_kind(status: Status) -> FleetEventKind {
     }
 }
 
-/// How urgent the loss of a cluster is.
-pub fn loss_severity(tier: &str) -> Severity {
-    if tier == PRODUCTION { Severity::Critical } else { Severity::Warning }
+impl ClusterHealth {
+    pub fn evaluation(&self) -> Evaluation {
+        Evaluation {
+            status: self.status,
+            in_maintenance: self.in_maintenance,
+            flapping: self.flapping,
+            alerted: self.alerted,
+            overdue: self.overdue,
+            restarting: self.restarting,
+            rejected: self.rejected,
+            has_probe_warning: self.has_probe_warning,
+            has_incidents: self.has_incidents,
+            unprotected: self.unprotected(),
+            liveness: self.timeline().liveness(),
+            downtime: self.timeline().current_downtime(),
+            alarm: self.alarm(),
+            ends_muting: false,
+            stores_muting: false,
+            ends_silence: false,
+            maintenance_absence: self.maintenance_absence(),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
+        self.set_status(evaluation.status, now);
+        self.in_maintenance = evaluation.in_maintenance;
+        self.change_irregular(|stored| stored.maintenance_absence = evaluation.maintenance_absence);
+        self.set_unprotected(evaluation.unprotected);
+        self.set_alarm(evaluation.alarm);
+        if self.has_confirmed_outage() {
+            // The incident about the outage covers these changes, also after its end.
+            self.change_irregular(|stored| stored.changes.clear());
+        }
+        self.flapping = evaluation.flapping;
+        self.alerted = evaluation.alerted;
+        self.overdue = evaluation.overdue;
+        self.restarting = evaluation.restarting;
+        self.rejected = evaluation.rejected;
+        self.has_probe_warning = evaluation.has_probe_warning;
+        self.has_incidents = evaluation.has_incidents;
+        self.notified |= evaluation.alerted && evaluation.status >= Status::Missing;
+    }
 }

@@ -4,119 +4,15 @@
 //! older, so an outage of the group never does. A failure is *lasting* once its tolerated time is
 //! used up. The *cause* is the one condition that the incident of the cluster names.
 
-use muster_hooks::mutant;
 use muster_log::{ConditionKind, FailedCondition, Protection};
 
+use super::evaluation::Earliest;
 use crate::LogTime;
 use crate::fleet::Cluster;
+use crate::fleet::health::status::Status;
 use crate::level::Feature;
-use crate::management::conditions::{AGENT_SILENT, Condition, ConditionOutcome};
 use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::evaluation::Earliest;
-use crate::monitoring::cluster_health::record::ClusterHealth;
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::evidence::absence::Absence;
-use crate::time::DurationExt as _;
-
-/// For how many periods a report is believed.
-const VALID_PERIODS: u64 = 2;
-
-/// For how many periods a condition may fail without an incident, as during a restart.
-const TOLERATED_PERIODS: u64 = 3;
-
-pub(crate) fn is_expired(protection: &Protection, now: LogTime) -> bool {
-    let age = now - protection.renewed();
-    age > protection.period().times(VALID_PERIODS) && !mutant!(ReportEverlasting)
-}
-
-/// The failures after a report with these conditions, which has arrived at `now`.
-pub(crate) fn failures(
-    before: &Protection,
-    conditions: Vec<Condition>,
-    now: LogTime,
-) -> Vec<FailedCondition> {
-    let elapsed = (now - before.renewed()).min(before.period());
-    let failure = |Condition { kind, outcome }| {
-        let known = before.failures.iter().find(|failure| failure.kind() == kind);
-        let detail = match outcome {
-            ConditionOutcome::Ok => return None,
-            ConditionOutcome::Unknown(_) => return known.cloned(),
-            ConditionOutcome::Pending(detail) => detail.to_owned(),
-            ConditionOutcome::Failed(detail) => detail,
-        };
-        let tolerated = match known {
-            Some(known) if !mutant!(FailureTolerated) => known.tolerated().saturating_sub(elapsed),
-            Some(_) | None => before.period().times(TOLERATED_PERIODS),
-        };
-        let failure = FailedCondition { kind: kind.into(), detail, ..FailedCondition::default() };
-        Some(failure.with_tolerated(tolerated))
-    };
-    conditions.into_iter().filter_map(failure).collect()
-}
-
-/// Marks the failures that have become lasting while the cluster was unprotected for another cause.
-/// An acknowledgement of that cause must not hide them.
-pub(crate) fn mark_unannounced(before: &Protection, failures: &mut [FailedCondition]) {
-    if before.cause() == ConditionKind::Unspecified {
-        return;
-    }
-    for failure in failures {
-        let known = before.failures.iter().find(|known| known.kind == failure.kind);
-        let was_announced = failure.kind == before.cause
-            || known.is_some_and(|known| known.tolerated().is_zero() && !known.is_unannounced);
-        failure.is_unannounced = failure.tolerated().is_zero() && !was_announced;
-    }
-}
-
-impl ClusterHealth {
-    pub fn protection(&self) -> Option<&Protection> {
-        self.irregular.as_ref()?.protection.as_deref()
-    }
-
-    fn protection_mut(&mut self) -> Option<&mut Protection> {
-        self.irregular.as_mut()?.protection.as_deref_mut()
-    }
-
-    pub(crate) fn set_protection(&mut self, protection: Protection) {
-        self.irregular.get_or_insert_default().protection = Some(Box::new(protection));
-    }
-
-    /// The condition that makes the cluster unprotected, as of the last evaluation.
-    pub fn unprotected(&self) -> Option<ConditionKind> {
-        let cause = self.protection()?.cause();
-        if cause == ConditionKind::Unspecified { None } else { Some(cause) }
-    }
-
-    /// The detail of the condition that makes the cluster unprotected.
-    pub(crate) fn unprotected_reason(&self) -> &str {
-        let mut failures =
-            self.protection().into_iter().flat_map(|protection| &protection.failures);
-        failures
-            .find(|failure| Some(failure.kind()) == self.unprotected())
-            .map_or("", |failure| &failure.detail)
-    }
-
-    pub(crate) fn set_unprotected(&mut self, cause: Option<ConditionKind>) {
-        let Some(protection) = self.protection_mut() else { return };
-        if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
-            // The absence is stored as a failure, so that an outage cannot excuse it afterwards.
-            let kind = ConditionKind::Agent.into();
-            let detail = AGENT_SILENT.to_owned();
-            protection
-                .failures
-                .insert(0, FailedCondition { kind, detail, ..FailedCondition::default() });
-        }
-
-        let cause = cause.unwrap_or_default();
-        if cause != protection.cause() {
-            // Failures that begin together have one incident, which names the most basic one.
-            for failure in &mut protection.failures {
-                failure.is_unannounced = false;
-            }
-        }
-        protection.set_cause(cause);
-    }
-}
 
 impl Monitoring {
     /// The condition that makes a cluster with this `status` unprotected at `now`.

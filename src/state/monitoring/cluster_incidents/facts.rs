@@ -3,19 +3,22 @@
 //! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded once:
 //! as the update of an incident if it opens, escalates or resolves one, and otherwise on its own.
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
+use crate::events::cluster_event;
+use crate::fleet::health::alarm::{Alarm, Stage};
+use crate::fleet::health::conditions;
+use crate::fleet::health::status::Status;
+use crate::fleet::tiers::loss_severity;
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
 use crate::level::Feature;
-use crate::management::conditions;
-use crate::monitoring::alarms::alarm::{Alarm, Stage};
-use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
-use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::Monitoring;
+use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
 use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::sentences::UNOBSERVED;
-use crate::monitoring::{Monitoring, cluster_event};
-use crate::time::LogTime;
+use crate::texts::format_seconds;
+use crate::time::{DurationExt as _, LogTime};
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now.
@@ -374,5 +377,27 @@ fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, 
         warning(health.has_probe_warning, Event::ClusterProbeWarning)
     } else {
         health.unprotected().map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier())))
+    }
+}
+
+impl Monitoring {
+    /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
+    pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
+        let now = self.now();
+        let time_left = |end: LogTime| match (end - now).started_seconds() {
+            0 => String::new(),
+            seconds => format!(" for {}", format_seconds(seconds)),
+        };
+
+        if let Some(end) = self.maintenance_end(cluster, now) {
+            let why = format!("the cluster is in maintenance{}", time_left(end));
+            return closure(incident, "maintenance", &why);
+        }
+
+        let attributes = cluster.attributes.as_deref();
+        let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
+        let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
+        let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
+        closure(incident, "muted", &format!("the cluster was muted{duration}{reason}"))
     }
 }

@@ -7,14 +7,15 @@ use muster_log::{FleetEvent, FleetEventKind as Kind, Incident, IncidentKind, Sev
 use muster_types::component::Component;
 
 use super::facts::take;
+use crate::events::cluster_event;
 use crate::fleet::Cluster;
+use crate::fleet::health::alarm::{Alarm, Trouble};
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::Liveness;
 use crate::incidents::changes::Start;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
 use crate::level::Feature;
-use crate::monitoring::alarms::alarm::{Alarm, Trouble};
-use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::{Monitoring, cluster_event};
+use crate::monitoring::Monitoring;
 
 const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
 

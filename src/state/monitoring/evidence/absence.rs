@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use muster_hooks::mutant;
 
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::muster_health::own_outages::Outage;
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::Outage;
 use crate::time::{DurationExt as _, LogTime, TICK};
 
 pub const GRACE_DEFAULT: Duration = Duration::from_mins(1);

@@ -1,12 +1,11 @@
 //! What the heartbeats say about the cause of a cluster's state.
 
 use muster_log::DowntimeCause;
-use muster_types::v1::ProbeOutcome;
 
 use crate::fleet::Cluster;
+use crate::fleet::health::status::Status;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::status::Status;
 use crate::time::LogTime;
 
 /// Why a cluster is LATE or worse.
@@ -54,29 +53,5 @@ impl Monitoring {
             DowntimeCause::AgentSilent
         };
         Cause { kind, problem: String::new() }
-    }
-}
-
-impl Cluster {
-    /// A report without an interval is left over from an agent that stopped while pachd continued.
-    pub fn has_agent(&self) -> bool {
-        self.report.as_ref().is_some_and(|report| report.interval_ms != 0)
-    }
-
-    /// The detail of the first probe with a warning.
-    pub(crate) fn probe_warning(&self) -> Option<&str> {
-        let mut probes = self.report.as_ref()?.probes.iter();
-        let warning = probes.find(|probe| probe.outcome == i32::from(ProbeOutcome::Warning))?;
-        Some(&warning.detail)
-    }
-
-    /// Whether the incident for a probe's warning should be open. An outage neither opens nor resolves
-    /// it, so that a certificate that finally expires does not look repaired.
-    pub(crate) fn needs_probe_warning(&self) -> bool {
-        if self.problem().is_empty() {
-            self.probe_warning().is_some()
-        } else {
-            self.health.has_probe_warning
-        }
     }
 }

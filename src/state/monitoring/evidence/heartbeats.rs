@@ -9,18 +9,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
+use muster_log::{AgentReport, Beat};
 
-use crate::fleet::{Cluster, Fleet};
+use crate::fleet::Cluster;
+use crate::fleet::attributes::Report;
+use crate::fleet::health::counts::CountedBy;
+use crate::fleet::health::record::GapKind;
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
-use crate::monitoring::attributes::Report;
-use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::counts::CountedBy;
-use crate::monitoring::cluster_health::record::GapKind;
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::sentences::UNOBSERVED;
-use crate::monitoring::{Monitoring, cluster_event};
-use crate::secret;
+use crate::monitoring::Monitoring;
 use crate::time::{DurationExt as _, LogTime};
 
 /// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
@@ -32,9 +30,6 @@ const LOCKED_OUT_TIME: Duration = Duration::from_mins(75);
 /// maintenance of the agent.
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_hours(24);
 
-/// The time of a wrong secret is stored at most this often, as anybody can send one.
-const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
-
 /// A heartbeat that follows the previous one sooner is never routine. Its agent has a reason to hurry, or
 /// an interval against which a delay would count.
 const ROUTINE_GAP_MIN: Duration = Duration::from_secs(30);
@@ -43,15 +38,15 @@ const ROUTINE_GAP_MIN: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct HeartbeatChange {
     /// How the cluster was counted before the heartbeat.
-    counted_by: CountedBy,
+    pub(crate) counted_by: CountedBy,
     /// There was a notification about the cluster's problem.
-    notified: bool,
-    was_overdue: bool,
+    pub(crate) notified: bool,
+    pub(crate) was_overdue: bool,
     /// The time since the cluster was last seen working.
-    absence: Duration,
+    pub(crate) absence: Duration,
     /// The previous version, if it changed.
-    version: Option<String>,
-    auth_changed: bool,
+    pub(crate) version: Option<String>,
+    pub(crate) auth_changed: bool,
 }
 
 impl Monitoring {
@@ -312,97 +307,6 @@ impl HeartbeatChange {
             absence: Duration::ZERO,
             version: None,
             auth_changed: false,
-        }
-    }
-}
-
-impl Fleet {
-    /// Updates counts and records events after a heartbeat changed more than its time.
-    pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
-        let Some((id, cluster)) = self.get_shared(id) else { return };
-        self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
-
-        let fact = self.arrival_event(&id, &cluster, &change);
-        self.evaluate_after_heartbeat(&id, fact);
-
-        let event = |kind| cluster_event(kind, &id, &cluster);
-        if let Some(previous) = change.version {
-            self.monitoring.record_event(FleetEvent {
-                previous,
-                current: cluster.version().to_owned(),
-                ..event(FleetEventKind::ClusterVersionChanged)
-            });
-        }
-        if change.auth_changed {
-            let name = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
-            self.monitoring.record_event(FleetEvent {
-                previous: name(!cluster.auth_enabled),
-                current: name(cluster.auth_enabled),
-                ..event(FleetEventKind::ClusterAuthChanged)
-            });
-        }
-    }
-
-    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
-    fn arrival_event(
-        &self,
-        id: &str,
-        cluster: &Cluster,
-        change: &HeartbeatChange,
-    ) -> Option<FleetEvent> {
-        let old = change.counted_by.status;
-        let new = cluster.health.status;
-        if old == Status::Pending {
-            return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
-        }
-
-        let was_unobserved = change.was_overdue && !cluster.health.overdue;
-        let has_recovered = old >= Status::Late && new < Status::Late;
-        if !was_unobserved && !has_recovered {
-            return None;
-        }
-
-        // Webhooks also get the recovery of a cluster that was muted after their notification.
-        let severity = if change.notified { Severity::Info } else { Severity::None };
-        let event = FleetEvent {
-            previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
-            current: new.name().to_owned(),
-            severity: severity.into(),
-            ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
-        };
-        Some(event.with_duration(change.absence))
-    }
-
-    /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
-    /// send such heartbeats, so the state changes only for a secret that the cluster had.
-    pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
-        let id = heartbeat.id.as_str();
-        if !self.monitoring.has(Feature::Incidents) {
-            return self.record_rejection_at_level_2(id, now);
-        }
-        let Some(cluster) = self.get(id) else { return };
-
-        // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
-        let is_former_secret = heartbeat.report.is_none()
-            && secret::read("secret_digest", &heartbeat.secret_digest)
-                .is_ok_and(|secret| cluster.had_secret(&secret));
-        let last_rejection = cluster.health.secret_rejected();
-
-        if is_former_secret {
-            if !cluster.health.is_locked_out() {
-                let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
-                self.monitoring.record_event(event);
-            }
-            self.modify(id, |cluster| {
-                let last_seen = cluster.last_seen();
-                let irregular = cluster.health.irregular.get_or_insert_default();
-                irregular.locked_out = now;
-                irregular.available_until = last_seen;
-            });
-            self.monitoring.report_heartbeat(&self.counts, now);
-            self.evaluate(id, now);
-        } else if last_rejection == LogTime::NEVER || last_rejection + REJECTION_INTERVAL <= now {
-            self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
     }
 }

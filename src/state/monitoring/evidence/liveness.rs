@@ -9,16 +9,15 @@ use muster_types::component::Component;
 use muster_types::probe_details::{NO_URL, TURNED_OFF};
 use muster_types::v1::ProbeOutcome;
 
+use super::absence::Absence;
+use super::heartbeats::REPORT_LIFETIME;
+use crate::fleet::health::record::INTERVAL_DEFAULT_MS;
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::{Liveness, Outage, excused_period};
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::{Liveness, excused_period};
 use crate::monitoring::cluster_health::evaluation::Earliest;
-use crate::monitoring::cluster_health::record::INTERVAL_DEFAULT_MS;
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::evidence::absence::Absence;
-use crate::monitoring::evidence::heartbeats::REPORT_LIFETIME;
-use crate::monitoring::muster_health::own_outages::Outage;
 use crate::time::{LogTime, TICK};
 
 const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";

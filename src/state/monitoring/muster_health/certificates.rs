@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 
 use muster_log::{FleetEventKind, RecordServerEvent, Severity};
 
+use super::server_events::server_incident;
 use crate::State;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::muster_health::group::server_incident;
 
 /// The state of a certificate that must be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use muster_log::{Disruption, FleetEvent, FleetEventKind, GroupMemberState, Severity};
 
+use crate::fleet::health::timeline::Outage;
 use crate::monitoring::Monitoring;
-use crate::monitoring::muster_health::own_outages::Outage;
 use crate::time::LogTime;
 
 /// The longest time between the failure of a region and its report by the leader.

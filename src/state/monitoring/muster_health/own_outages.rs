@@ -8,6 +8,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use muster_log as log;
 
+use crate::fleet::health::timeline::Outage;
 use crate::limits;
 use crate::time::LogTime;
 
@@ -17,18 +18,6 @@ pub(crate) const GAP_MAX: Duration = Duration::from_secs(15);
 
 /// A gap of this length shows that a report of the leader is missing.
 const MISSED_REPORT_GAP: Duration = Duration::from_secs(6);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outage {
-    pub start: LogTime,
-    pub end: LogTime,
-}
-
-impl Outage {
-    pub fn duration(self) -> Duration {
-        self.end - self.start
-    }
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct Outages {

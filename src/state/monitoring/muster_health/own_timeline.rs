@@ -7,12 +7,12 @@ use std::time::Duration;
 use muster_log::{self as log, Downtime, DowntimeCause, IncidentKind};
 use muster_types::component::Component;
 
-use super::own_outages::{GAP_MAX, Outage};
+use super::own_outages::GAP_MAX;
 use crate::fleet::Fleet;
+use crate::fleet::health::timeline::{Liveness, Outage, Timeline};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::{Liveness, Timeline};
 use crate::time::LogTime;
 
 const PROBLEM: &str = "Muster was stopped or had no quorum";

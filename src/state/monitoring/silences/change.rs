@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use muster_log::{ChangeSilences, Rejection, RejectionKind, Silence, SilenceChange, reply};
 
-use super::windows::{check_texts, check_window, clusters_text, times_text};
+use super::windows::{check_window, clusters_text, times_text};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
-use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muting};
+use crate::fleet::attributes::Attributes;
 use crate::fleet::{Fleet, cluster_unknown};
 use crate::level::Feature;
-use crate::monitoring::attributes::{Attributes, describe_maintenance, describe_muting, invalid};
 use crate::names::NoteRule;
+use crate::rejection::{self, invalid};
 use crate::selector::Selector;
-use crate::{LogTime, State, limits, rejection};
+use crate::texts::sanitized;
+use crate::{LogTime, State, limits};
 
 impl ReplicatedCommand for ChangeSilences {
     const ACCESS: AccessRule = INCIDENT_RESPONSE;

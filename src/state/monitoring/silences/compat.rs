@@ -4,9 +4,9 @@ use muster_log::{SetClusterAttributes, Silence};
 
 use super::immediate::silence_to_end;
 use crate::fleet::Cluster;
+use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::attributes::Attributes;
 
 impl Monitoring {
     /// Starts and ends the silences that the `command` of an `author` asks for.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use muster_log::{FleetEvent, FleetEventKind, Silence};
 
-use crate::audit::command_records::sanitized;
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
+use crate::fleet::attributes::Attributes;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::attributes::Attributes;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
+use crate::texts::sanitized;
 use crate::{LogTime, limits};
 
 /// Whether the silence can be the caller's. Silences from before feature level 9 have no author.

@@ -10,8 +10,8 @@ use muster_log::{FleetEvent, FleetEventKind, NextOccurrence, Silence};
 use super::immediate::silence_event;
 use super::windows::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::fleet::Fleet;
+use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
-use crate::monitoring::attributes::Attributes;
 use crate::selector::Selector;
 use crate::time::LogTime;
 

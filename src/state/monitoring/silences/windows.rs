@@ -11,16 +11,17 @@ use muster_log::{EndMaintenance, Rejection, RejectionKind, Silence, StartMainten
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::attribute_changes::check_texts;
 use crate::fleet::{Cluster, cluster_unknown};
 use crate::level::Feature;
-use crate::monitoring::attributes::invalid;
-use crate::monitoring::sentences::format_seconds;
 use crate::names::{NoteRule, check_visible};
+use crate::rejection::{self, invalid};
 use crate::selector::Selector;
 use crate::selector::index::{SELECTORS_MAX, SelectorIndex};
 use crate::snapshot::StateLoadError;
+use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
-use crate::{State, limits, rejection, versions};
+use crate::{State, limits, versions};
 
 /// The size limit of a cron expression, which suffices to list all minutes of an hour.
 pub const SCHEDULE_BYTES_MAX: usize = 256;
@@ -159,14 +160,6 @@ fn required(window: Option<&Silence>) -> Result<&Silence, Rejection> {
 fn check_window_names(window: &Silence, notes: NoteRule) -> Result<(), Rejection> {
     check_visible("name", &window.name)?;
     notes.check("reason", &window.reason)
-}
-
-/// Checks the name and the reason of a maintenance.
-pub(crate) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(), Rejection> {
-    check_visible("name", name)?;
-    notes.check("reason", reason)?;
-    limits::check_text("name", name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
-    limits::check_text("reason", reason, limits::MAINTENANCE_REASON_BYTES_MAX)
 }
 
 /// Whether the window has a field that requires [`Feature::Incidents`].

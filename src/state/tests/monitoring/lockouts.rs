@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use expect_test::expect;
+use muster_state::fleet::health::status::Status;
 use muster_state::level;
-use muster_state::monitoring::cluster_health::status::Status;
 
 use super::{check_events, monitored};
 use crate::ScriptReplica;

@@ -15,8 +15,8 @@ use muster_log::{
     SetClusterAttributes, Silence, StartMaintenance,
 };
 use muster_monitoring::recurrence::next_occurrences;
-use muster_state::monitoring::cluster_health::status::Status;
-use muster_state::monitoring::events::{kind_name, severity_name};
+use muster_state::events::{kind_name, severity_name};
+use muster_state::fleet::health::status::Status;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{State, level};
 use muster_types::component::Component;

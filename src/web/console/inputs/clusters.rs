@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_proto::v1::ListRequest;
-use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
+use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_state::selector::{REGION, TIER};

@@ -3,7 +3,7 @@
 use askama::Template;
 use futures::StreamExt as _;
 use muster_proto::v1::{EventsRequest, FleetEvent};
-use muster_state::monitoring::events::{all_kinds, kind_name};
+use muster_state::events::{all_kinds, kind_name};
 use muster_text::csv;
 use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line};
 use tonic::Status;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use muster_proto::v1::{ClusterUrgency, FleetCluster, Liveness, LivenessCount};
-use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
+use muster_state::fleet::tiers::PRODUCTION;
 use muster_views::condition::LIVENESSES;
 
 use super::cluster_condition::{condition, heading};

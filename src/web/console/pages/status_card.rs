@@ -5,7 +5,7 @@ use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{
     FleetIncident, GroupHealth, HealthLevel, LicenseUse, Liveness, LivenessCount, SummaryResponse,
 };
-use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
+use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
 use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
 use muster_views::fleet::liveness_name;

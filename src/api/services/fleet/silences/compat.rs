@@ -11,8 +11,8 @@ use muster_proto::v1::{
 use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError};
 use muster_state::level::Feature;
-use muster_state::monitoring::attributes::invalid;
 use muster_state::monitoring::silences::windows::is_extended;
+use muster_state::rejection::invalid;
 use muster_state::{LogTime, State, versions};
 use muster_views::silences::compat::{OlderRequest, requests_to_set};
 use muster_views::silences::message::{from_message, next_starts, to_message, zone_name};

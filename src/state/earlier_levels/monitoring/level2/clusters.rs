@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use muster_log::{FleetEvent, FleetEventKind, Severity};
 
+use crate::events::cluster_event;
+use crate::fleet::health::status::Status;
+use crate::fleet::tiers::loss_severity;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
-use crate::monitoring::cluster_health::status::Status;
-use crate::monitoring::{Monitoring, cluster_event};
+use crate::monitoring::Monitoring;
+use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
 use crate::time::LogTime;
 
 /// Seconds without a first heartbeat until there is an event: a day.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity};
 
+use crate::fleet::health::counts::ClusterCounts;
+use crate::fleet::health::status::Status;
 use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::counts::ClusterCounts;
-use crate::monitoring::cluster_health::status::Status;
 use crate::time::{DurationExt as _, LogTime};
 
 /// Smaller regions are never disrupted.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use muster_log::{EventLimit, FleetEvent, Severity};
 
-use crate::monitoring::events::{EventLog, is_about_cluster};
+use crate::events::{EventLog, is_about_cluster};
 use crate::time::LogTime;
 
 /// Events of one kind and region in a window before further ones are only counted.

@@ -6,7 +6,8 @@ use crate::State;
 use crate::fleet::Fleet;
 use crate::monitoring::Monitoring;
 use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
-use crate::monitoring::muster_health::group::{license_notices, member_event, quota_event};
+use crate::monitoring::muster_health::group::{license_notices, quota_event};
+use crate::monitoring::muster_health::members::member_event;
 use crate::time::LogTime;
 
 impl State {

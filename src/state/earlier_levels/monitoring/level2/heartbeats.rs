@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use muster_log::{Beat, BeatOutcome};
 
+use crate::fleet::health::record::IntervalSource;
+use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::record::IntervalSource;
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::evidence::heartbeats::HeartbeatChange;
 use crate::secret::Digest;

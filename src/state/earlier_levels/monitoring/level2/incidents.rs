@@ -7,10 +7,10 @@ use muster_log::{
 };
 
 use crate::fleet::Cluster;
+use crate::fleet::health::status::Status;
 use crate::incidents::new_incident;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::{LogTime, State};
 

@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use muster_log::Downtime;
 
+use crate::fleet::health::record::ClusterHealth;
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::{CurrentDowntime, Outage, Timeline};
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::limits;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::{CurrentDowntime, Timeline};
 use crate::monitoring::cluster_health::evaluation::Evaluation;
-use crate::monitoring::cluster_health::record::ClusterHealth;
-use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::evidence::causes::Cause;
-use crate::monitoring::muster_health::own_outages::Outage;
 use crate::time::{DurationExt as _, LogTime};
 
 impl Timeline {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use muster_log::{ConditionKind, FleetEvent};
 
+use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
-use crate::monitoring::cluster_health::status::Status;
 use crate::time::LogTime;
 
 impl Monitoring {

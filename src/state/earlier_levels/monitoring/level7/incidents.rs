@@ -2,13 +2,14 @@
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
+use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
+use crate::fleet::health::status::Status;
+use crate::fleet::tiers::loss_severity;
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::{Alarm, Stage, Trouble};
-use crate::monitoring::cluster_health::evaluation::{Evaluation, loss_severity};
-use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::time::LogTime;
 
 impl Monitoring {

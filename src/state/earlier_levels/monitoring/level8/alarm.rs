@@ -14,11 +14,11 @@ use muster_log as log;
 use muster_types::component::Component;
 
 use crate::fleet::Cluster;
+use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
+use crate::fleet::health::status::Status;
+use crate::fleet::health::timeline::Liveness;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::{Alarm, Stage, Trouble};
-use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
-use crate::monitoring::cluster_health::status::Status;
 use crate::time::{DurationExt as _, LogTime};
 
 /// Failures in this time add up.

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
+use crate::fleet::health::alarm::Alarm;
+use crate::fleet::health::counts::{CountedBy, GroupCounts};
+use crate::fleet::health::timeline::Liveness;
 use crate::fleet::{Cluster, Fleet, OWN_ID};
 use crate::incidents::{IncidentExt as _, new_incident};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::alarm::Alarm;
-use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::counts::{CountedBy, GroupCounts};
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::time::DurationExt as _;
 

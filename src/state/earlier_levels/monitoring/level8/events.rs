@@ -1,7 +1,6 @@
 //! The events about a cluster's absence or outage, which quote no earlier problem.
 
 use crate::fleet::Cluster;
-use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::evidence::causes::Cause;

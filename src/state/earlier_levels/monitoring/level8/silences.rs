@@ -6,10 +6,10 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, Silence};
 
 use crate::LogTime;
+use crate::fleet::attributes::Attributes;
 use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::attributes::Attributes;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::silences::immediate::{ids_text, silence_event};
 

@@ -1,0 +1,140 @@
+//! The stored alarm of a cluster. Its incident is open for as long as it has one.
+
+use muster_log::{self as log, Severity};
+use muster_types::component::Component;
+
+use super::record::ClusterHealth;
+use crate::fleet::tiers::loss_severity;
+use crate::time::LogTime;
+
+/// The name of [`Trouble::Absence`] in stored alarms and incidents.
+const ABSENCE: &str = "silence";
+
+/// What an alarm is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trouble {
+    Absence,
+    Down(Component),
+}
+
+impl Trouble {
+    /// Without a reported problem, the trouble is the absence.
+    pub(crate) fn of_problem(problem: &str) -> Trouble {
+        Component::of_problem(problem).map_or(Trouble::Absence, Trouble::Down)
+    }
+
+    pub(crate) fn named(name: &str) -> Trouble {
+        Component::named(name).map_or(Trouble::Absence, Trouble::Down)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Trouble::Absence => ABSENCE,
+            Trouble::Down(component) => component.name(),
+        }
+    }
+
+    pub(crate) fn resembles(self, other: Trouble) -> bool {
+        match other {
+            Trouble::Absence => self == Trouble::Absence,
+            Trouble::Down(component) => self.may_be(component),
+        }
+    }
+
+    pub(crate) fn may_be(self, component: Component) -> bool {
+        matches!(self, Trouble::Down(own) if own.may_be(component))
+    }
+}
+
+/// How far an alarm has come. It never returns to an earlier stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    Warning,
+    /// The incident has the severity of the cluster's tier.
+    Urgent,
+    /// A rule of `paging` has confirmed an outage, so the alarm lasts until the cluster is stable.
+    Confirmed,
+    /// The cluster has also recovered and failed again. Only feature level 8 tells that apart.
+    Intermittent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Alarm {
+    /// The last trouble that has lasted long enough.
+    pub(crate) trouble: Trouble,
+    pub(crate) stage: Stage,
+    /// The cluster is not silenced.
+    pub(crate) is_watched: bool,
+    /// The cluster has been up since its outage was last confirmed.
+    pub(crate) has_recovered: bool,
+}
+
+impl Alarm {
+    /// An alarm about this trouble, which has at least this stage.
+    pub(crate) fn raise(known: Option<Alarm>, trouble: Trouble, stage: Stage) -> Alarm {
+        match known {
+            Some(known) => {
+                Alarm { trouble, stage: known.stage.max(stage), has_recovered: false, ..known }
+            }
+            None => Alarm { trouble, stage, is_watched: false, has_recovered: false },
+        }
+    }
+
+    pub(crate) fn is_confirmed(self) -> bool {
+        self.stage >= Stage::Confirmed
+    }
+
+    pub(crate) fn severity(self, tier: &str) -> Severity {
+        if self.stage >= Stage::Urgent { loss_severity(tier) } else { Severity::Warning }
+    }
+
+    pub(crate) fn load(record: &log::Alarm) -> Alarm {
+        let stage = match record {
+            log::Alarm { is_intermittent: true, .. } => Stage::Intermittent,
+            log::Alarm { is_confirmed: true, .. } => Stage::Confirmed,
+            log::Alarm { is_urgent: true, .. } => Stage::Urgent,
+            log::Alarm { .. } => Stage::Warning,
+        };
+        Alarm {
+            trouble: Trouble::named(&record.trouble),
+            stage,
+            is_watched: record.is_watched,
+            has_recovered: record.has_recovered,
+        }
+    }
+
+    pub(crate) fn to_proto(self) -> log::Alarm {
+        log::Alarm {
+            trouble: self.trouble.name().to_owned(),
+            is_urgent: self.stage >= Stage::Urgent,
+            is_confirmed: self.stage >= Stage::Confirmed,
+            is_intermittent: self.stage >= Stage::Intermittent,
+            is_watched: self.is_watched,
+            has_recovered: self.has_recovered,
+        }
+    }
+}
+
+impl ClusterHealth {
+    pub(crate) fn alarm(&self) -> Option<Alarm> {
+        self.irregular.as_ref()?.alarm
+    }
+
+    pub(crate) fn set_alarm(&mut self, alarm: Option<Alarm>) {
+        if alarm.is_some() {
+            self.irregular.get_or_insert_default().alarm = alarm;
+        } else {
+            self.change_irregular(|it| it.alarm = None);
+        }
+    }
+
+    /// When the last urgent alarm ended. Everybody knows about the trouble before that.
+    pub(crate) fn alarm_ended(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.alarm_ended)
+    }
+
+    /// Whether an outage is confirmed, and the cluster is not stable yet.
+    pub fn has_confirmed_outage(&self) -> bool {
+        self.alarm().is_some_and(Alarm::is_confirmed)
+    }
+}

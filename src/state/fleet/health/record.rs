@@ -1,0 +1,426 @@
+//! The stored health of a cluster.
+
+use std::time::Duration;
+
+use muster_log as log;
+
+use super::alarm::Alarm;
+use super::status::Status;
+use super::timeline::Timeline;
+use crate::time::LogTime;
+
+/// Number of stored gaps between heartbeats.
+pub(crate) const GAPS: usize = 8;
+/// Number of stored changes of the state.
+const CHANGES_MAX: usize = 20;
+
+/// The expected interval of a cluster that was never learned or set: Pachyderm's.
+pub(crate) const INTERVAL_DEFAULT_MS: u64 = 3_600_000;
+const LEARNED_MS_MAX: u32 = 24 * 3_600_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags of a small record")]
+pub struct ClusterHealth {
+    pub status: Status,
+    /// When the cluster got this state.
+    pub since: LogTime,
+    /// The absence of the cluster is a problem that receivers get.
+    pub alerted: bool,
+    /// There was a notification about the problem, so the recovery needs one too.
+    pub(crate) notified: bool,
+    /// Problems of the cluster start and end too often.
+    pub flapping: bool,
+    /// At the last evaluation, the cluster was in maintenance and LATE or worse.
+    pub in_maintenance: bool,
+    /// The cluster was not heard for too long, which its state does not show.
+    pub overdue: bool,
+    /// Heartbeats arrive as from a crash loop.
+    pub restarting: bool,
+    /// A heartbeat with a wrong secret has arrived recently.
+    pub rejected: bool,
+    /// A probe of the agent has a warning, such as for a certificate that expires soon.
+    pub has_probe_warning: bool,
+    /// The cluster has an open incident.
+    pub has_incidents: bool,
+    /// Number of last gaps from which the interval can be learned.
+    regular_gaps: u8,
+    learned_ms: u32,
+    /// Times between the last heartbeats, newest first; zero = none.
+    gaps: [ShortGap; GAPS],
+    pub(crate) irregular: Option<Box<Irregularities>>,
+}
+
+/// A duration in only two bytes, because there can be a million clusters. The low 11 bits are the
+/// leading bits of the milliseconds, and the high bits are their shift. The error is below 0.1 %.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ShortGap(u16);
+
+impl ShortGap {
+    fn new(milliseconds: u32) -> ShortGap {
+        let shift = (u32::BITS - milliseconds.leading_zeros()).saturating_sub(11);
+        ShortGap(u16::try_from((milliseconds >> shift) | (shift << 11)).unwrap_or(u16::MAX))
+    }
+
+    fn milliseconds(self) -> u32 {
+        u32::from(self.0 & 0x7ff) << (self.0 >> 11)
+    }
+}
+
+/// What only clusters with problems or with an agent have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Irregularities {
+    /// Times at which a problem started or ended, oldest first.
+    pub(crate) changes: Vec<LogTime>,
+    /// Time of the last heartbeat with a wrong secret.
+    pub(crate) secret_rejected: LogTime,
+    /// The last heartbeat before the cluster had a problem.
+    pub(crate) available_until: LogTime,
+    /// Time of the last rejected heartbeat with a secret that the cluster had, until it recovers.
+    pub(crate) locked_out: LogTime,
+    /// The last heartbeat of the agent, if pachd has sent a later one.
+    pub(crate) agent_seen: LogTime,
+    pub(crate) maintenance_absence: MaintenanceAbsence,
+    pub(crate) timeline: Timeline,
+    pub(crate) alarm: Option<Alarm>,
+    /// When the last urgent alarm ended.
+    pub(crate) alarm_ended: LogTime,
+    /// The failure in the last report was ignored, because it came from an outage of Muster.
+    pub(crate) has_ignored_report: bool,
+    pub(crate) protection: Option<Box<log::Protection>>,
+}
+
+/// Whether a cluster fell silent during a maintenance. Such a cluster gets time for one heartbeat
+/// after the end of the maintenance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MaintenanceAbsence {
+    /// No maintenance explains an absence of the cluster.
+    #[default]
+    None,
+    /// The maintenance was still running at the last evaluation.
+    Running,
+    /// An evaluation noticed the end of the maintenance at this time.
+    Ended(LogTime),
+}
+
+impl MaintenanceAbsence {
+    fn load(ended: Option<LogTime>) -> MaintenanceAbsence {
+        match ended {
+            None => MaintenanceAbsence::None,
+            Some(LogTime::NEVER) => MaintenanceAbsence::Running,
+            Some(time) => MaintenanceAbsence::Ended(time),
+        }
+    }
+
+    fn to_proto(self) -> Option<u64> {
+        match self {
+            MaintenanceAbsence::None => None,
+            MaintenanceAbsence::Running => Some(0),
+            MaintenanceAbsence::Ended(time) => Some(time.as_micros()),
+        }
+    }
+}
+
+/// Whether the time between two heartbeats shows the interval of their cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GapKind {
+    Regular,
+    /// The cluster was restarted, or the group had an outage.
+    Irregular,
+}
+
+/// Where the expected interval comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IntervalSource {
+    Default,
+    Learned,
+    Reported,
+    Configured,
+}
+
+impl ClusterHealth {
+    /// Without a configured or reported interval: the learned one, or Pachyderm's.
+    pub(crate) fn learned_interval_ms(&self) -> (u64, IntervalSource) {
+        match self.learned_ms {
+            0 => (INTERVAL_DEFAULT_MS, IntervalSource::Default),
+            learned => (learned.into(), IntervalSource::Learned),
+        }
+    }
+
+    /// Milliseconds between the last heartbeats, newest first.
+    pub fn gaps_ms(&self) -> impl Iterator<Item = u32> {
+        self.gaps.into_iter().map(ShortGap::milliseconds).take_while(|gap| *gap > 0)
+    }
+
+    /// Stores the time between two heartbeats. Returns whether that changes the learned interval.
+    pub(crate) fn add_gap(&mut self, gap: Duration, kind: GapKind) -> bool {
+        let is_regular = kind == GapKind::Regular;
+        let gap = u32::try_from(gap.as_millis()).unwrap_or(u32::MAX).max(1);
+        self.gaps.rotate_right(1);
+        self.gaps[0] = ShortGap::new(gap);
+        self.regular_gaps = if is_regular { (self.regular_gaps + 1).min(8) } else { 0 };
+
+        let is_known_short = (1..INTERVAL_DEFAULT_MS).contains(&self.learned_ms.into());
+        if is_regular && is_known_short && gap / 2 > self.learned_ms {
+            // The short interval was learned from regular restarts, or from an agent.
+            self.learned_ms = 0;
+            return true;
+        }
+        self.learn_interval()
+    }
+
+    /// Adopts the median gap as the interval, if all gaps are regular and similar. Returns whether
+    /// the learned interval has changed.
+    fn learn_interval(&mut self) -> bool {
+        if usize::from(self.regular_gaps) < GAPS {
+            return false;
+        }
+
+        let mut sorted = self.gaps.map(ShortGap::milliseconds);
+        sorted.sort_unstable();
+        let [shortest, .., longest] = sorted;
+        let median = sorted[GAPS / 2];
+
+        let agree = |a: u32, b: u32| a.abs_diff(b) <= median / 5;
+        let learned = median.min(LEARNED_MS_MAX).next_multiple_of(1000);
+        if !agree(shortest, longest) || agree(learned, self.learned_ms) {
+            return false;
+        }
+        self.learned_ms = learned;
+        true
+    }
+
+    /// Whether the cluster was not heard for a long time, most of which is excused.
+    pub fn is_unobserved(&self) -> bool {
+        self.overdue && self.status != Status::Pending
+    }
+
+    pub(crate) fn set_status(&mut self, status: Status, now: LogTime) {
+        if status == self.status {
+            return;
+        }
+
+        let is_problem = |status: Status| status >= Status::Late;
+        let has_changed = is_problem(self.status) != is_problem(status);
+        self.status = status;
+        self.since = now;
+
+        if has_changed {
+            let Irregularities { changes, maintenance_absence, .. } =
+                &mut **self.irregular.get_or_insert_default();
+            *maintenance_absence = MaintenanceAbsence::None;
+            if changes.len() >= CHANGES_MAX {
+                changes.remove(0);
+            }
+            changes.push(now);
+        }
+    }
+
+    /// After a heartbeat without a problem.
+    pub(crate) fn note_working(&mut self, now: LogTime) {
+        self.change_irregular(|it| it.available_until = LogTime::NEVER);
+        let status = match self.status {
+            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
+            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
+        };
+        self.set_status(status, now);
+
+        self.alerted = false;
+        self.in_maintenance = false;
+        self.notified = false;
+        self.overdue = false;
+    }
+
+    /// Whether problems start and end too often, and when that must be evaluated again. Flapping
+    /// starts with six changes within `span`, and ends with two.
+    pub(crate) fn evaluate_flapping(
+        &self,
+        span: Duration,
+        now: LogTime,
+    ) -> (bool, Option<LogTime>) {
+        let changes = self.irregular.as_deref().map_or(&[][..], |it| it.changes.as_slice());
+        let recent = changes.iter().rev().take_while(|at| **at + span > now);
+        let recent: Vec<LogTime> = recent.copied().collect();
+
+        let changes_min = if self.flapping { 3 } else { 6 };
+        let is_flapping = recent.len() >= changes_min;
+        let ends = if is_flapping { recent.get(2) } else { None };
+        (is_flapping, ends.map(|third| *third + span))
+    }
+
+    /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
+    pub(crate) fn available_until(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
+    }
+
+    /// The last heartbeat of the agent, if pachd has sent a later one; otherwise `NEVER`.
+    pub(crate) fn agent_seen(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.agent_seen)
+    }
+
+    /// Whether pachd sends a secret that is no longer valid, and has disabled its features.
+    pub(crate) fn is_locked_out(&self) -> bool {
+        self.irregular.as_ref().is_some_and(|it| it.locked_out != LogTime::NEVER)
+    }
+
+    /// Changes the irregularities, if there are any.
+    pub(crate) fn change_irregular(&mut self, change: impl FnOnce(&mut Irregularities)) {
+        if let Some(irregular) = &mut self.irregular {
+            change(irregular);
+        }
+        self.irregular.take_if(|it| **it == Irregularities::default());
+    }
+
+    pub(crate) fn maintenance_absence(&self) -> MaintenanceAbsence {
+        self.irregular.as_ref().map_or(MaintenanceAbsence::None, |it| it.maintenance_absence)
+    }
+
+    pub(crate) fn forget_gaps(&mut self) {
+        self.gaps = [ShortGap::default(); GAPS];
+        self.regular_gaps = 0;
+    }
+
+    pub(crate) fn reset_learned_interval(&mut self) {
+        self.learned_ms = 0;
+        self.regular_gaps = 0;
+    }
+
+    /// A new secret corrects the wrong one.
+    pub(crate) fn forget_rejected_secret(&mut self) {
+        self.change_irregular(|it| it.secret_rejected = LogTime::NEVER);
+    }
+
+    pub fn secret_rejected(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.secret_rejected)
+    }
+
+    pub(crate) fn load(record: &log::ClusterHealth, derived: Status) -> ClusterHealth {
+        let mut gaps = [ShortGap::default(); GAPS];
+        for (gap, stored) in gaps.iter_mut().zip(record.gaps_ms.iter()) {
+            *gap = ShortGap::new(*stored);
+        }
+
+        let irregular = Irregularities {
+            changes: record.changes_us.iter().copied().map(LogTime::from_micros).collect(),
+            secret_rejected: record.secret_rejected(),
+            available_until: record.available_until(),
+            locked_out: record.locked_out(),
+            agent_seen: record.agent_seen(),
+            timeline: Timeline::load(record),
+            alarm: record.alarm.as_ref().map(Alarm::load),
+            alarm_ended: record.alarm_ended(),
+            has_ignored_report: record.has_ignored_report,
+            maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended()),
+            protection: record.protection.clone().map(Box::new),
+        };
+        ClusterHealth {
+            status: Status::from_proto(record.status()).unwrap_or(derived),
+            since: record.since(),
+            alerted: record.alerted,
+            notified: record.notified,
+            flapping: record.flapping,
+            in_maintenance: record.in_maintenance,
+            overdue: record.overdue,
+            restarting: record.restarting,
+            rejected: record.rejected,
+            has_probe_warning: record.has_probe_warning,
+            has_incidents: record.has_incidents,
+            regular_gaps: u8::try_from(record.regular_gaps).unwrap_or(0).min(8),
+            learned_ms: record.learned_ms,
+            gaps,
+            irregular: (irregular != Irregularities::default()).then(|| Box::new(irregular)),
+        }
+    }
+
+    /// None if the cluster has only the state that follows from the last heartbeat.
+    pub(crate) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
+        let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
+        let record = log::ClusterHealth {
+            status: if self.status == derived { 0 } else { self.status.to_proto().into() },
+            since_us: self.since.as_micros(),
+            alerted: self.alerted,
+            notified: self.notified,
+            flapping: self.flapping,
+            gaps_ms: self.gaps_ms().collect(),
+            learned_ms: self.learned_ms,
+            changes_us: irregular.changes.iter().map(|at| at.as_micros()).collect(),
+            secret_rejected_us: irregular.secret_rejected.as_micros(),
+            available_until_us: irregular.available_until.as_micros(),
+            locked_out_us: irregular.locked_out.as_micros(),
+            agent_seen_us: irregular.agent_seen.as_micros(),
+            in_maintenance: self.in_maintenance,
+            regular_gaps: self.regular_gaps.into(),
+            overdue: self.overdue,
+            restarting: self.restarting,
+            rejected: self.rejected,
+            has_probe_warning: self.has_probe_warning,
+            has_incidents: self.has_incidents,
+            downtimes: irregular.timeline.periods,
+            days: irregular.timeline.days,
+            alarm: irregular.alarm.map(Alarm::to_proto),
+            alarm_ended_us: irregular.alarm_ended.as_micros(),
+            has_ignored_report: irregular.has_ignored_report,
+            maintenance_ended_us: irregular.maintenance_absence.to_proto(),
+            downtimes_known_since_us: irregular.timeline.known_since.as_micros(),
+            protection: irregular.protection.map(|protection| *protection),
+        };
+        (record != log::ClusterHealth::default()).then_some(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_gaps_are_almost_exact() {
+        for milliseconds in [1, 2047, 2048, 3_600_123, u32::MAX] {
+            let short = ShortGap::new(milliseconds);
+            assert!(milliseconds - short.milliseconds() <= milliseconds / 1000);
+            assert_eq!(ShortGap::new(short.milliseconds()), short, "the same after a snapshot");
+        }
+    }
+
+    #[test]
+    fn the_interval_is_learned_from_eight_regular_gaps() {
+        let mut health = ClusterHealth::default();
+        for number in 0..7 {
+            assert!(!health.add_gap(Duration::from_secs(600 + number), GapKind::Regular));
+        }
+        assert!(
+            !health.add_gap(Duration::from_secs(5), GapKind::Irregular),
+            "the cluster was restarted"
+        );
+        for _ in 0..7 {
+            assert!(!health.add_gap(Duration::from_mins(10), GapKind::Regular));
+        }
+        assert_eq!(health.learned_interval_ms(), (3_600_000, IntervalSource::Default));
+        assert!(health.add_gap(Duration::from_mins(10), GapKind::Regular));
+        assert_eq!(health.learned_interval_ms(), (600_000, IntervalSource::Learned));
+        assert!(!health.add_gap(Duration::from_secs(620), GapKind::Regular), "almost the same");
+        assert!(
+            !health.add_gap(Duration::from_mins(15), GapKind::Regular),
+            "the gaps do not agree"
+        );
+    }
+
+    #[test]
+    fn flapping_starts_with_six_changes_and_ends_with_two() {
+        let mut health = ClusterHealth { status: Status::Healthy, ..ClusterHealth::default() };
+        for second in 1..=5 {
+            let status = if second % 2 == 1 { Status::Late } else { Status::Healthy };
+            health.set_status(status, LogTime::from_micros(second));
+        }
+        assert_eq!(
+            health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(6)),
+            (false, None)
+        );
+        health.set_status(Status::Healthy, LogTime::from_micros(6));
+        assert_eq!(
+            health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(6)),
+            (true, Some(LogTime::from_micros(104)))
+        );
+        health.flapping = true;
+        assert!(health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(103)).0);
+        assert!(!health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(104)).0);
+    }
+}

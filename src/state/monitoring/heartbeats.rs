@@ -1,0 +1,160 @@
+//! Stores heartbeats, and acts on what they change: the counts, the timeline, the events and the
+//! incidents. [`super::evidence`] decides what a heartbeat proves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_log::{Beat, BeatOutcome, FleetEvent, FleetEventKind, Severity};
+
+use super::evidence::heartbeats::HeartbeatChange;
+use super::sentences::UNOBSERVED;
+use crate::events::cluster_event;
+use crate::fleet::attributes::check_heartbeat;
+use crate::fleet::health::status::Status;
+use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
+use crate::secret::{self, Digest};
+use crate::time::LogTime;
+
+impl Fleet {
+    /// Checks first ID and secret, then the fields and the license, and stores the heartbeat. The
+    /// cluster is usually looked up only once, because that is the largest cost in a large fleet.
+    pub(crate) fn store_heartbeat(
+        &mut self,
+        heartbeat: &Beat,
+        secret: &Digest,
+        has_license: bool,
+    ) -> BeatOutcome {
+        let now = self.monitoring.now();
+        let Some(mut cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+            return BeatOutcome::IdOrSecretInvalid;
+        };
+        if !cluster.accepts_secret(secret, now) {
+            return BeatOutcome::IdOrSecretInvalid;
+        }
+        if check_heartbeat(heartbeat).is_err() {
+            return BeatOutcome::FieldInvalid;
+        }
+        if !has_license {
+            return BeatOutcome::LicenseAbsent;
+        }
+
+        if !self.monitoring.has(Feature::Incidents) {
+            return self.store_heartbeat_at_level_2(heartbeat, secret);
+        }
+
+        self.monitoring.report_heartbeat(&self.counts, now);
+        if self.monitoring.has_gap(cluster, now) {
+            self.record_gap(&heartbeat.id, now);
+            let Some(changed) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+                return BeatOutcome::IdOrSecretInvalid;
+            };
+            cluster = changed;
+        }
+
+        let cluster = Arc::make_mut(cluster);
+        cluster.use_secret(secret, heartbeat.report.is_some(), now);
+        let heartbeat = &self.monitoring.merge_senders(cluster, heartbeat, now);
+        let change = self.monitoring.observe_heartbeat(cluster, heartbeat, now);
+        cluster.store_heartbeat(heartbeat, now);
+        self.monitoring.report_heard(cluster.region());
+        if let Some(change) = change {
+            self.finish_heartbeat(&heartbeat.id, *change);
+        }
+        BeatOutcome::Recorded
+    }
+}
+
+/// The time of a wrong secret is stored at most this often, as anybody can send one.
+const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
+
+impl Fleet {
+    /// Updates counts and records events after a heartbeat changed more than its time.
+    pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+        self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
+
+        let fact = self.arrival_event(&id, &cluster, &change);
+        self.evaluate_after_heartbeat(&id, fact);
+
+        let event = |kind| cluster_event(kind, &id, &cluster);
+        if let Some(previous) = change.version {
+            self.monitoring.record_event(FleetEvent {
+                previous,
+                current: cluster.version().to_owned(),
+                ..event(FleetEventKind::ClusterVersionChanged)
+            });
+        }
+        if change.auth_changed {
+            let name = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
+            self.monitoring.record_event(FleetEvent {
+                previous: name(!cluster.auth_enabled),
+                current: name(cluster.auth_enabled),
+                ..event(FleetEventKind::ClusterAuthChanged)
+            });
+        }
+    }
+
+    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
+    fn arrival_event(
+        &self,
+        id: &str,
+        cluster: &Cluster,
+        change: &HeartbeatChange,
+    ) -> Option<FleetEvent> {
+        let old = change.counted_by.status;
+        let new = cluster.health.status;
+        if old == Status::Pending {
+            return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
+        }
+
+        let was_unobserved = change.was_overdue && !cluster.health.overdue;
+        let has_recovered = old >= Status::Late && new < Status::Late;
+        if !was_unobserved && !has_recovered {
+            return None;
+        }
+
+        // Webhooks also get the recovery of a cluster that was muted after their notification.
+        let severity = if change.notified { Severity::Info } else { Severity::None };
+        let event = FleetEvent {
+            previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
+            current: new.name().to_owned(),
+            severity: severity.into(),
+            ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
+        };
+        Some(event.with_duration(change.absence))
+    }
+
+    /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
+    /// send such heartbeats, so the state changes only for a secret that the cluster had.
+    pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
+        let id = heartbeat.id.as_str();
+        if !self.monitoring.has(Feature::Incidents) {
+            return self.record_rejection_at_level_2(id, now);
+        }
+        let Some(cluster) = self.get(id) else { return };
+
+        // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
+        let is_former_secret = heartbeat.report.is_none()
+            && secret::read("secret_digest", &heartbeat.secret_digest)
+                .is_ok_and(|secret| cluster.had_secret(&secret));
+        let last_rejection = cluster.health.secret_rejected();
+
+        if is_former_secret {
+            if !cluster.health.is_locked_out() {
+                let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
+                self.monitoring.record_event(event);
+            }
+            self.modify(id, |cluster| {
+                let last_seen = cluster.last_seen();
+                let irregular = cluster.health.irregular.get_or_insert_default();
+                irregular.locked_out = now;
+                irregular.available_until = last_seen;
+            });
+            self.monitoring.report_heartbeat(&self.counts, now);
+            self.evaluate(id, now);
+        } else if last_rejection == LogTime::NEVER || last_rejection + REJECTION_INTERVAL <= now {
+            self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Events and incidents about replicas that join, leave or do not respond.
+
+use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, IncidentKind, Severity};
+
+use super::disconnection::{disconnected, region_event};
+use super::group::plain_event;
+use crate::incidents::{IncidentExt as _, closure};
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::time::LogTime;
+
+impl Monitoring {
+    /// The replicas as of the last report, ordered by ID.
+    pub fn members(&self) -> &[GroupMemberState] {
+        &self.members
+    }
+
+    /// Stores the replicas of the group, and records what changed since the last report.
+    pub(crate) fn report_members(&mut self, members: &[GroupMemberState], now: LogTime) {
+        if !self.has(Feature::Incidents) {
+            return self.report_members_at_level_2(members, now);
+        }
+
+        let known = std::mem::replace(&mut self.members, members.to_vec());
+
+        self.update_disconnected_regions(now);
+        if known.is_empty() {
+            return;
+        }
+
+        for member in members {
+            self.record_member_changes(member, &known);
+        }
+        for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
+            self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
+            self.resolve_removed_replica(&member.name);
+        }
+    }
+
+    /// Records how a replica has changed since the `known` report.
+    pub(crate) fn record_member_changes(
+        &mut self,
+        member: &GroupMemberState,
+        known: &[GroupMemberState],
+    ) {
+        let old = known.iter().find(|old| old.id == member.id);
+        let was_voter = old.is_some_and(|old| old.votes);
+
+        if old.is_none() {
+            self.record_event(member_event(FleetEventKind::MemberJoined, Severity::None, member));
+        }
+        if member.votes && !was_voter {
+            self.record_event(member_event(FleetEventKind::MemberPromoted, Severity::None, member));
+        }
+    }
+
+    /// A removed replica cannot report the end of its problems.
+    fn resolve_removed_replica(&mut self, name: &str) {
+        for kind in
+            [IncidentKind::ReplicaUnreachable, IncidentKind::Certificate, IncidentKind::AuditFile]
+        {
+            let incidents = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
+            for incident in incidents.cloned().collect::<Vec<_>>() {
+                let event = closure(&incident, "deleted", "the replica was removed");
+                self.resolve(kind, &incident.subject, event);
+            }
+        }
+    }
+
+    pub(super) fn close_removed_regions(&mut self) {
+        if !self.has(Feature::PlannedRestarts) {
+            return;
+        }
+
+        let open: Vec<_> =
+            self.incidents.open_of(IncidentKind::RegionDisconnected).cloned().collect();
+        for incident in open {
+            if self.members.iter().all(|member| member.region != incident.subject) {
+                let event = closure(&incident, "deleted", "the region has no replica any more");
+                self.resolve(IncidentKind::RegionDisconnected, &incident.subject, event);
+            }
+        }
+    }
+
+    pub(super) fn update_member_incidents(&mut self) {
+        use FleetEventKind as Event;
+        let is_open = |kind, subject: &str| self.incidents.find_open(kind, subject).is_some();
+
+        let mut regions = disconnected(&self.members);
+        regions
+            .retain(|region| self.members.iter().any(|it| it.region == *region && !it.restarting));
+
+        // An open incident lasts until its link is steady, so that a flapping link pages once.
+        for region in self.members.iter().map(|member| member.region.as_str()) {
+            let mut members = self.members.iter().filter(|member| member.region == region);
+            if is_open(IncidentKind::RegionDisconnected, region)
+                && members.all(|member| member.unreachable || member.unsteady)
+            {
+                regions.insert(region);
+            }
+        }
+
+        let replicas = self.members.iter().filter(|it| {
+            if is_open(IncidentKind::ReplicaUnreachable, &it.name) {
+                return it.unreachable || it.unsteady;
+            }
+            // The incident of a disconnected region covers its replicas.
+            it.unreachable && !it.restarting && !regions.contains(it.region.as_str())
+        });
+        let replicas =
+            replicas.map(|it| member_event(Event::MemberUnreachable, Severity::Warning, it));
+        let replicas = replicas.collect();
+        let regions = regions
+            .iter()
+            .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it));
+
+        self.update_all(IncidentKind::RegionDisconnected, regions.collect(), |incident| {
+            region_event(Event::RegionReconnected, Severity::Info, &incident.subject)
+        });
+        self.update_all(IncidentKind::ReplicaUnreachable, replicas, |incident| FleetEvent {
+            kind: Event::MemberReachable.into(),
+            ..incident.problem().clone()
+        });
+    }
+}
+
+pub(crate) fn member_event(
+    kind: FleetEventKind,
+    severity: Severity,
+    member: &GroupMemberState,
+) -> FleetEvent {
+    FleetEvent {
+        subject: member.name.clone(),
+        current: member.id.clone(),
+        ..plain_event(kind, severity)
+    }
+}

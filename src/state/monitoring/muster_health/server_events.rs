@@ -1,0 +1,89 @@
+//! What replicas report about their backups, certificates and audit files.
+
+use muster_log::{
+    FleetEvent, FleetEventKind, IncidentKind, RecordServerEvent, Rejection, RejectionKind,
+    Severity, reply,
+};
+
+use super::group::plain_event;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::incidents::resolution;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::{State, limits, rejection};
+
+/// The events of [`RecordServerEvent`].
+const SERVER_EVENTS: [(FleetEventKind, Severity); 5] = [
+    (FleetEventKind::BackupSucceeded, Severity::None),
+    (FleetEventKind::BackupFailed, Severity::Warning),
+    (FleetEventKind::CertificateExpiring, Severity::Warning),
+    (FleetEventKind::CertificateExpired, Severity::Critical),
+    (FleetEventKind::AuditSinkFailed, Severity::Critical),
+];
+
+impl ReplicatedCommand for RecordServerEvent {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let known = SERVER_EVENTS.iter().find(|(kind, _)| *kind == self.kind());
+        let unknown = || rejection::with_subject(RejectionKind::CommandIncomplete, "kind");
+        let (_, severity) = known.ok_or_else(unknown)?;
+        limits::check_text("replica", &self.replica, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("name", &self.name, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("expires_at", &self.expires_at, limits::TEXT_BYTES_MAX)?;
+
+        let event = FleetEvent {
+            subject: self.replica.clone(),
+            current: self.name.clone(),
+            reason: self.expires_at.clone(),
+            ..plain_event(self.kind(), *severity)
+        };
+        state.fleet.monitoring.record_server_event(self, event);
+        Ok(DONE)
+    }
+}
+
+/// The kind and subject of the incident that a report of a replica is about.
+pub fn server_incident(report: &RecordServerEvent) -> Option<(IncidentKind, String)> {
+    let RecordServerEvent { replica, name, .. } = report;
+    let certificate = if replica.is_empty() { name.clone() } else { format!("{replica}: {name}") };
+    let incidents = [
+        // Whichever replica leads writes the backups.
+        (FleetEventKind::BackupFailed, IncidentKind::Backup, String::new()),
+        (FleetEventKind::CertificateExpiring, IncidentKind::Certificate, certificate.clone()),
+        (FleetEventKind::CertificateExpired, IncidentKind::Certificate, certificate),
+        (FleetEventKind::AuditSinkFailed, IncidentKind::AuditFile, replica.clone()),
+    ];
+    incidents.into_iter().find(|it| it.0 == report.kind()).map(|(_, kind, subject)| (kind, subject))
+}
+
+impl Monitoring {
+    /// A report with a severity opens or updates its incident, and one without resolves it.
+    fn record_server_event(&mut self, report: &RecordServerEvent, event: FleetEvent) {
+        if !self.has(Feature::Incidents) {
+            return self.record_event(event);
+        }
+        let Some((kind, subject)) = server_incident(report) else {
+            return self.record_event(event);
+        };
+
+        if report.severity() != Severity::None {
+            let problem = FleetEvent { severity: report.severity, ..event };
+            self.raise(kind, &subject, problem.clone(), None);
+            // Another date alone notifies nobody.
+            if let Some(incident) = self.incidents.find_open(kind, &subject) {
+                self.incidents.note_problem(incident.id, problem);
+            }
+        } else if let Some(incident) = self.incidents.find_open(kind, &subject) {
+            let end = resolution(incident, "the problem has ended");
+            self.resolve(kind, &subject, end);
+        }
+    }
+}

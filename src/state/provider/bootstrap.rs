@@ -1,0 +1,78 @@
+//! The commands that set up and delete the identity provider as a whole.
+
+use std::sync::Arc;
+
+use muster_log::{BootstrapIdentity, DeleteIdentity, Rejection, reply};
+use muster_pachyderm::auth_v2::Permission;
+
+use crate::State;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::{IdentityState, config};
+use crate::level::Feature;
+
+/// Deletes the whole state of the identity provider.
+impl ReplicatedCommand for DeleteIdentity {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterDeleteAll);
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("identity provider".to_owned())
+    }
+
+    fn has_effect(&self, before: &State, _: &State) -> bool {
+        let identity = &before.identity;
+        identity.config.is_some() || !identity.connectors.is_empty() || !identity.clients.is_empty()
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.identity = IdentityState::default();
+        state.management.clusters.unlink_all();
+        Ok(DONE)
+    }
+}
+
+/// Applies the configuration from the environment in one entry, so that no login fails meanwhile.
+/// Idempotent: each replica does this at every start.
+impl ReplicatedCommand for BootstrapIdentity {
+    const ACCESS: AccessRule = AccessRule::Internal;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("identity provider".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let identity = &state.identity;
+        if let Some(config) = &self.config {
+            config::check(config)?;
+        }
+        let connectors = match &self.connectors {
+            Some(given) => Some(identity.connectors.replaced_by(&given.connectors)?),
+            None => None,
+        };
+        let clients = identity.clients.with_upserted(&self.clients)?;
+
+        for connector in self.connectors.iter().flat_map(|given| &given.connectors) {
+            state.free_connector_id(&connector.id);
+        }
+        for client in self.clients.iter().filter_map(|given| given.client.as_ref()) {
+            state.free_client_id(&client.id);
+        }
+
+        let identity = &mut state.identity;
+        if let Some(config) = &self.config {
+            identity.config = Some(Arc::new(config.clone()));
+        }
+        if let Some(connectors) = connectors {
+            identity.connectors = connectors;
+        }
+        identity.clients = clients;
+
+        // The new list may lack a connector. Its logins end, except at lower levels.
+        if state.has(Feature::Accounts) {
+            state.end_logins_without_client_or_connector();
+        }
+        Ok(DONE)
+    }
+}

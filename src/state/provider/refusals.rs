@@ -1,0 +1,64 @@
+//! The command that records a refused login.
+
+use muster_log::{Account, RecordRefusal, Rejection, reply};
+use prost::Message as _;
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::accounts::AccountRef;
+use crate::level::Feature;
+use crate::people::sessions::expire_sessions;
+use crate::texts::sanitized;
+use crate::{State, limits};
+
+/// Records that the identity provider, the connector's restrictions or a lock has refused a user.
+///
+/// The browser sessions of the account expire. Its refresh tokens are kept, and work again once the
+/// provider accepts the user: otherwise a short misconfiguration would sign all users out.
+impl ReplicatedCommand for RecordRefusal {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+    /// A user without any role can cause a refusal.
+    const NEEDS_ROLE: bool = false;
+
+    /// The audit log merges the refusals of all users, so a reason also gets a record of its user.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        if self.reason.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "refused login by connector:{}: {}",
+            self.account.as_ref()?.connector_id,
+            self.reason
+        ))
+    }
+
+    fn audited_user(&self, _: &State) -> Option<String> {
+        Some(UserName::of_address(&self.email).principal().to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Accounts)?;
+        limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
+
+        let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
+        state.extend_lock(&UserName::of_address(&self.email).into_principal(), key.to_id());
+
+        let mut account = state.account_or_new(key);
+        if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
+            account.refused_address.clone_from(&self.email);
+        }
+        let emails = account.addresses.iter().map(|address| &address.email).chain([&self.email]);
+        expire_sessions(state, key, emails);
+
+        // A user who has never logged in gets no account, which could displace another account.
+        let has_logged_in = !account.addresses.is_empty();
+        if has_logged_in {
+            account.refusal_reason = sanitized(&self.reason, limits::NOTE_BYTES_MAX);
+            state.identity.sign_ins.accounts.set(Account { is_refused: true, ..account });
+        }
+        Ok(DONE)
+    }
+}

@@ -1,0 +1,111 @@
+//! The command that changes the attributes of clusters.
+
+use std::sync::Arc;
+
+use muster_log::{Rejection, RejectionKind, SetClusterAttributes, reply};
+
+use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::attribute_changes::{AttributeChange, describe_change};
+use crate::fleet::attributes::Attributes;
+use crate::fleet::cluster_unknown;
+use crate::names::{NoteRule, check_visible};
+use crate::{State, limits, rejection};
+
+/// Changes attributes of clusters; all of them must exist.
+impl ReplicatedCommand for SetClusterAttributes {
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
+
+    fn access(&self) -> AccessRule {
+        // Every field is named, so that a new one cannot be left to the on-call role by accident.
+        let SetClusterAttributes {
+            region,
+            tier,
+            set_labels,
+            remove_labels,
+            interval_ms,
+            clusters: _,
+            filter: _,
+            maintenance_until_us: _,
+            maintenance_name: _,
+            maintenance_reason: _,
+            muted: _,
+            muted_until_us: _,
+            mute_reason: _,
+        } = self;
+        let only_silences = region.is_none()
+            && tier.is_none()
+            && interval_ms.is_none()
+            && set_labels.is_empty()
+            && remove_labels.is_empty();
+        if only_silences { INCIDENT_RESPONSE } else { FLEET_CHANGE }
+    }
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        match self.clusters.as_slice() {
+            [id] => Some(format!("cluster:{id}")),
+            all => Some(format!("{} clusters", all.len())),
+        }
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let change = describe_change(self, state.time);
+        Some(match (self.clusters.as_slice(), self.filter.as_str()) {
+            ([_], _) => change,
+            (ids, "") => format!("{change}; IDs: {}", ids.join(", ")),
+            (ids, filter) => format!("{change}; filter: {filter}; IDs: {}", ids.join(", ")),
+        })
+    }
+
+    fn check_names(&self, _: &State) -> Result<(), Rejection> {
+        self.clusters.iter().try_for_each(|id| check_visible("id", id))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
+            return Err(rejection::limit_exceeded(
+                RejectionKind::CommandTooLarge,
+                u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX),
+            ));
+        }
+        let change = AttributeChange::new(self, NoteRule::of(state))?;
+
+        let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
+        let mut changes_policies = false;
+        for id in &self.clusters {
+            let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
+            let mut attributes = change.apply_to(cluster, &state.fleet)?;
+            state.fleet.monitoring.apply_silence_fields(
+                self,
+                caller.name(),
+                cluster,
+                &mut attributes,
+            );
+            changes_policies |= state.check_policy_selection(caller, id, cluster, &attributes)?;
+
+            // Consecutive clusters with equal attributes share one allocation.
+            let attributes = match changed.last() {
+                Some((_, previous)) if **previous == attributes => Arc::clone(previous),
+                Some(_) | None => Arc::new(attributes),
+            };
+            changed.push((id, attributes));
+        }
+
+        let description = describe_change(self, state.time);
+        if self.maintenance_until().is_some() {
+            state.fleet.record_silences(&changed, caller.name());
+        }
+        for (id, attributes) in changed {
+            state.fleet.set_attributes(id, attributes, caller.name(), &description);
+        }
+        if changes_policies {
+            state.management.next_revision(state.time);
+        }
+        Ok(DONE)
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        self.clusters.iter().any(|id| before.cluster_changed(after, id))
+    }
+}

@@ -1,0 +1,87 @@
+//! The command that checks and stores heartbeats.
+
+use muster_log::{
+    Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
+    RejectionKind, reply,
+};
+
+use crate::access::AccessRule::{self, Open};
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::earlier_levels::registration::note_sender_at_level_2;
+use crate::level::Feature;
+use crate::names::check_visible;
+use crate::{State, limits, rejection, secret};
+
+/// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
+/// entry. Without a license nothing is recorded.
+impl ReplicatedCommand for RecordHeartbeats {
+    /// Each heartbeat has its own credentials: ID and secret.
+    const ACCESS: AccessRule = Open;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        if self.beats.len() > limits::HEARTBEATS_PER_COMMAND_MAX {
+            let limit = u64::try_from(limits::HEARTBEATS_PER_COMMAND_MAX).unwrap_or(u64::MAX);
+            return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
+        }
+
+        let outcomes = self.beats.iter().map(|it| receive_heartbeat(state, it).into()).collect();
+        let license = state.licensing.record().map(|license| license.as_ref().clone());
+        Ok(reply::Kind::HeartbeatsRecorded(HeartbeatsRecorded { outcomes, license }))
+    }
+}
+
+fn receive_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
+    let outcome = record_heartbeat(state, heartbeat);
+    if outcome == BeatOutcome::IdOrSecretInvalid {
+        return reject_credentials(state, heartbeat);
+    }
+    if outcome == BeatOutcome::Recorded {
+        note_sender(state, heartbeat);
+    }
+    outcome
+}
+
+/// After a restore, the credentials may be newer than the state, so the sender must only retry.
+fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
+    let now = state.time;
+    let listed_before = state.quarantine.len();
+    if !state.quarantine.record_unknown(&heartbeat.id, now) {
+        state.fleet.record_rejected_secret(heartbeat, now);
+        return BeatOutcome::IdOrSecretInvalid;
+    }
+
+    // The sender is not authenticated, so the ID can be any text.
+    if state.quarantine.len() > listed_before && check_visible("id", &heartbeat.id).is_ok() {
+        state.fleet.monitoring.record_event(FleetEvent {
+            kind: FleetEventKind::UnknownClusterHeartbeat.into(),
+            subject: heartbeat.id.clone(),
+            ..FleetEvent::default()
+        });
+    }
+    BeatOutcome::Quarantined
+}
+
+/// An accepted heartbeat shows that its cluster is known, uses its OIDC client, and has the license.
+fn note_sender(state: &mut State, heartbeat: &Beat) {
+    if !state.has(Feature::CompletedActivations) {
+        return note_sender_at_level_2(state, heartbeat);
+    }
+    state.quarantine.resolve(&heartbeat.id);
+    state.identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, state.time);
+    state.management.record_heartbeat(heartbeat, state.entry());
+}
+
+/// Checks first ID and secret, then the license, and records the heartbeat.
+pub(crate) fn record_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
+    let Ok(secret) = secret::read("secret_digest", &heartbeat.secret_digest) else {
+        return BeatOutcome::FieldInvalid;
+    };
+    let has_license = state.licensing.record().is_some();
+    state.fleet.store_heartbeat(heartbeat, &secret, has_license)
+}

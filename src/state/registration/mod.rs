@@ -1,0 +1,12 @@
+//! The commands of the license server. They register clusters and the server itself, and accept
+//! their heartbeats. Each of them concerns several other subjects.
+
+mod attributes;
+pub(crate) mod clusters;
+mod enrollment;
+mod enterprise;
+pub(crate) mod heartbeats;
+mod license;
+mod license_server_link;
+mod new_secrets;
+mod own_entry;
