@@ -73,9 +73,8 @@ impl<'a> Comparison<'a> {
         let mut changed_windows = BTreeSet::new();
         let mut changed_policies = Vec::new();
         for (one, other) in [(before, after), (after, before)] {
-            for window in one.fleet().monitoring().maintenance().iter().map(|parsed| &parsed.window)
-            {
-                let twin = other.fleet().monitoring().maintenance().get(&window.name);
+            for window in one.monitoring().maintenance().iter().map(|parsed| &parsed.window) {
+                let twin = other.monitoring().maintenance().get(&window.name);
                 windows.insert(window.name.as_str());
                 if twin.is_none_or(|twin| twin.window != *window) {
                     changed_windows.insert(window.name.as_str());
@@ -126,7 +125,7 @@ impl<'a> Comparison<'a> {
     /// A confirmation does not hold for another window or receiver with the same name.
     fn digest_replaced(&mut self) {
         let before = self.before.state;
-        let windows = before.fleet().monitoring().maintenance();
+        let windows = before.monitoring().maintenance();
         for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
             // The digest omits the fields that change as time passes.
             let lasting = Silence {
@@ -169,7 +168,7 @@ impl<'a> Comparison<'a> {
         }
         if (is_changed || !self.changed_windows.is_empty())
             && old.is_some_and(|old| self.before.has_unplanned_outage(old))
-            && after.fleet().monitoring().maintenance_end(new, after.time()).is_some()
+            && after.evaluator().maintenance_end(new, after.time()).is_some()
         {
             self.excused_outages.push(id.to_owned());
         }
@@ -193,7 +192,7 @@ impl<'a> Comparison<'a> {
 
     fn maintenance_effects(&mut self, change: &ClusterChange<'_>) -> Vec<Effect> {
         let ClusterChange { id, old, new, is_changed } = *change;
-        let old_windows = self.before.state.fleet().monitoring().maintenance();
+        let old_windows = self.before.state.monitoring().maintenance();
         let window_names = if is_changed { &self.windows } else { &self.changed_windows };
         let mut immediate = Vec::new();
         if is_changed {
@@ -288,22 +287,22 @@ impl<'a> Routes<'a> {
 impl Side<'_> {
     /// A mute counts as an attribute of its cluster, and is no effect.
     fn immediate_silences(&self, cluster: &Cluster) -> impl Iterator<Item = Silence> + use<> {
-        let all = self.state.fleet().monitoring().immediate_silences(cluster, self.state.time());
+        let all = self.state.evaluator().immediate_silences(cluster, self.state.time());
         all.into_iter().filter(|it| !it.is_mute())
     }
 
     /// Whether the cluster is down or silent, and that lowers its availability.
     fn has_unplanned_outage(&self, cluster: &Cluster) -> bool {
-        let monitoring = self.state.fleet().monitoring();
+        let evaluator = self.state.evaluator();
         let now = self.state.time();
-        matches!(monitoring.liveness(cluster, now), Liveness::Down(_) | Liveness::Absent)
-            && monitoring.maintenance_end(cluster, now).is_none()
+        matches!(evaluator.liveness(cluster, now), Liveness::Down(_) | Liveness::Absent)
+            && evaluator.maintenance_end(cluster, now).is_none()
     }
 
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
         let immediate = self.immediate_silences(cluster).find(|it| it.name == window);
         let by_attributes = immediate.map_or(Coverage::None, |it| Coverage::RunningUntil(it.end()));
-        let window = self.state.fleet().monitoring().maintenance().get(window);
+        let window = self.state.monitoring().maintenance().get(window);
         let by_window = match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,
             Some(parsed) if parsed.window.is_waiting => Coverage::Planned,

@@ -39,8 +39,8 @@ impl ClusterRoles<'_> {
             (!roles.is_empty()).then(|| named(EffectKind::NewerPoliciesStay, ""))
         };
 
-        let agent_before = self.before.agent_policies(self.id);
-        let agent_after = self.after.agent_policies(self.id);
+        let agent_before = self.before.agents().agent_policies(self.id);
+        let agent_after = self.after.agents().agent_policies(self.id);
         let (mut roles, warning) = match (agent_before, agent_after) {
             (Newer(bound), Current) => {
                 let discarded = discarded_policies(bound);

@@ -22,7 +22,9 @@ pub fn subject(user_id: &str, connector_id: &str) -> String {
 /// The newest groups of the account of a `sub`. An earlier token must not give any other.
 pub fn newest_groups<'s>(state: &'s State, sub: &str) -> Option<&'s [String]> {
     let subject = Subject::decode(URL_SAFE_NO_PAD.decode(sub).ok()?.as_slice()).ok()?;
-    state.newest_groups(AccountRef { connector: &subject.connector_id, user_id: &subject.user_id })
+    state
+        .accounts()
+        .newest_groups(AccountRef { connector: &subject.connector_id, user_id: &subject.user_id })
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub fn next_start(window: &Silence, now: LogTime) -> Option<LogTime> {
 
 /// The next start of each recurring window whose occurrence is over.
 pub fn next_occurrences(state: &State, now: LogTime) -> Vec<NextOccurrence> {
-    let windows = state.fleet().monitoring().maintenance().iter().map(|it| &it.window);
+    let windows = state.monitoring().maintenance().iter().map(|it| &it.window);
     let over = windows.filter(|it| !it.schedule.is_empty() && it.end() <= now);
     let next = over.filter_map(|window| {
         Some(NextOccurrence {

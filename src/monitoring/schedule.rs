@@ -51,7 +51,7 @@ impl EvaluationSchedule {
             && let Some((_, id)) = self.deadlines.pop_first()
         {
             let Some(cluster) = state.fleet().get(&id) else { continue };
-            let (evaluation, next) = state.fleet().monitoring().evaluate(cluster, now);
+            let (evaluation, next) = state.evaluator().evaluate(cluster, now);
             if evaluation != cluster.health.evaluation() {
                 bytes += id.len();
                 due.push(id.to_string());
@@ -80,11 +80,11 @@ impl EvaluationSchedule {
     fn rebuild(&mut self, state: &State, now: LogTime) {
         let started = Instant::now();
         let fleet = state.fleet();
-        let monitoring = fleet.monitoring();
+        let evaluator = state.evaluator();
         let horizon = now + HORIZON;
 
         let deadlines = fleet.iter_shared().filter_map(|(id, cluster)| {
-            let (evaluation, next) = monitoring.evaluate(cluster, now);
+            let (evaluation, next) = evaluator.evaluate(cluster, now);
             let is_due = evaluation != cluster.health.evaluation();
             let deadline = if is_due { now } else { next.filter(|at| *at <= horizon)? };
             Some((deadline, Arc::clone(id)))

@@ -69,7 +69,7 @@ impl Cursor {
     /// Moves the position to just before the next event that must be sent, and returns all plain
     /// events that wait.
     pub(super) fn advance(&mut self, state: &State, receiver: &ReceiverRecord) -> Vec<Notice> {
-        let events = state.fleet().monitoring().events();
+        let events = state.events();
         let start = self.position.max(receiver.position);
         let new_events: Vec<_> = plain_events(receiver, state, start)
             .filter(|event| !self.delivered.contains(&event.sequence))

@@ -95,7 +95,7 @@ impl Dispatcher {
     /// Decides what to send. All records that this dispatcher has returned must be applied in `state`.
     pub fn plan(&mut self, state: &State, receiver: &ReceiverRecord, now: LogTime) -> Plan {
         let clock = Clock::of(state, now);
-        let last_event = state.fleet().monitoring().events().last();
+        let last_event = state.events().last();
         if self.revision != receiver.revision {
             self.reset(receiver.revision);
         }
@@ -161,7 +161,7 @@ impl Dispatcher {
         confirmed: &State,
         delivery: &Delivery,
     ) -> bool {
-        let term = |state: &State| state.fleet().monitoring().outages().term();
+        let term = |state: &State| state.monitoring().outages().term();
         let current = confirmed.receivers().get(name_of(receiver));
         (term(state) == term(confirmed) || mutant!(FormerLeaderSends))
             && current.is_some_and(|current| current.revision == receiver.revision)
@@ -538,7 +538,7 @@ fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
         return None;
     }
 
-    let reported = state.fleet().monitoring().outages().available_until();
+    let reported = state.monitoring().outages().available_until();
     if now - reported >= REPORT_AGE_MAX || has_unreported_critical_incident(state) {
         return None;
     }

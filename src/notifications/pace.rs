@@ -62,7 +62,7 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn of(state: &State, now: LogTime) -> Clock {
-        Clock { now, minute: state.fleet().monitoring().grace().min(Duration::from_mins(1)) }
+        Clock { now, minute: state.monitoring().grace().min(Duration::from_mins(1)) }
     }
 
     pub(super) fn after(self, start: LogTime, seconds: u64) -> LogTime {

@@ -21,6 +21,7 @@ impl State {
         }
         self.auth.delete_logins();
         self.identity.delete_keys_and_sessions();
+        self.directories.forget_times();
         let reset = ClockReset { old: self.time, now };
         State::from_records(self.records().map(|record| reset.record(record)))
     }

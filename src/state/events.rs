@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::record::Kind;
+use muster_log::{FleetEvent, FleetEventKind, FleetEventRecords, MonitoringRecord, Severity};
 
-use crate::fleet::Cluster;
+use crate::auth::principal::Principal;
+use crate::earlier_levels::monitoring::level2::EventWindows;
+use crate::fleet::{Cluster, Fleet};
+use crate::level::{AppliedEntry, Feature};
 use crate::limits;
-use crate::snapshot::StateLoadError;
+use crate::snapshot::{RecordChunks, StateLoadError};
 
 /// Crockford's Base32.
 const ULID_DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -19,22 +23,64 @@ pub struct EventLog {
     /// The events about clusters, by ID and sequence number.
     by_cluster: OrdSet<(Arc<str>, u64)>,
     last: u64,
+    pub(crate) level2: EventWindows,
 }
 
 impl EventLog {
+    pub(crate) fn record(&mut self, entry: AppliedEntry, event: FleetEvent) {
+        if !entry.has(Feature::Incidents) {
+            return self.record_at_level_2(entry, event);
+        }
+        self.append(entry, event);
+    }
+
+    /// Records that a caller has changed a user or a policy.
+    pub(crate) fn record_change(
+        &mut self,
+        entry: AppliedEntry,
+        kind: FleetEventKind,
+        subject: &str,
+        caller: &Principal,
+    ) {
+        let subject = subject.to_owned();
+        let principal = caller.name().to_owned();
+        self.record(
+            entry,
+            FleetEvent { kind: kind.into(), subject, principal, ..FleetEvent::default() },
+        );
+    }
+
+    /// Records that a principal has changed a cluster.
+    pub(crate) fn record_update(
+        &mut self,
+        entry: AppliedEntry,
+        fleet: &Fleet,
+        id: &str,
+        principal: &str,
+        change: &str,
+    ) {
+        let Some(cluster) = fleet.get(id) else { return };
+        let mut event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
+        principal.clone_into(&mut event.principal);
+        if entry.has(Feature::AttributedAudit) {
+            change.clone_into(&mut event.reason);
+        }
+        self.record(entry, event);
+    }
+
     /// Records an event, and returns it with its number. If a cluster has too many events, its own
     /// oldest event is removed.
-    pub(super) fn record(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+    pub(super) fn append(&mut self, entry: AppliedEntry, event: FleetEvent) -> Arc<FleetEvent> {
         if let Some(id) = cluster_of(&event) {
             let is_full = self.sequences_of(id).count() >= limits::CLUSTER_EVENTS_MAX;
             if is_full && let Some(oldest) = { self.sequences_of(id).next() } {
                 self.remove(oldest);
             }
         }
-        self.push(event)
+        self.push(FleetEvent { index: entry.index, ..event }.with_time(entry.time))
     }
 
-    /// As [`EventLog::record`], without the limit for each cluster.
+    /// As [`EventLog::append`], without the limit for each cluster.
     pub(crate) fn push(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
         self.last += 1;
         let event = Arc::new(FleetEvent { sequence: self.last, ..event });
@@ -97,8 +143,15 @@ impl EventLog {
         self.events.is_empty()
     }
 
-    pub(super) fn load(last: u64) -> EventLog {
-        EventLog { last, ..EventLog::default() }
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+        let events = self.after(0).map(|event| event.as_ref().clone());
+        RecordChunks::of(events).map(|events| Kind::FleetEvents(FleetEventRecords { events }))
+    }
+
+    /// The counters, to which [`EventLog::load_events`] adds the events.
+    pub(crate) fn load(record: &MonitoringRecord) -> EventLog {
+        let level2 = EventWindows::load(record.event_limits.clone());
+        EventLog { last: record.last_event, level2, ..EventLog::default() }
     }
 
     pub(super) fn load_events(&mut self, events: Vec<FleetEvent>) -> Result<(), StateLoadError> {
@@ -216,9 +269,9 @@ mod tests {
             subject: id.to_owned(),
             ..event(FleetEventKind::ClusterVersionChanged, "eu", 5)
         };
-        log.record(of("quiet"));
+        log.append(crate::State::default().entry(), of("quiet"));
         for _ in 0..1000 {
-            log.record(of("noisy"));
+            log.append(crate::State::default().entry(), of("noisy"));
         }
         assert_eq!(log.of_cluster("quiet").count(), 1);
         let kept: Vec<u64> = log.of_cluster("noisy").map(|event| event.sequence).collect();

@@ -73,7 +73,7 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
     if state.fleet().len() > limits::CLUSTERS_MAX {
         return Some("FLEET-2");
     }
-    if !state.fleet().is_consistent() {
+    if !state.fleet().is_consistent() || !state.events.is_consistent() {
         return Some("FLEET-4");
     }
     None
@@ -122,7 +122,7 @@ fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_notifications(state: &State) -> Option<&'static str> {
-    if !state.receivers.is_consistent(state.fleet().monitoring().events()) {
+    if !state.receivers.is_consistent(&state.events) {
         return Some("NOTIFY-1");
     }
     if !state.incidents().is_consistent(state.receivers.slots()) {

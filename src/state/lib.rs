@@ -1,8 +1,25 @@
 //! The replicated state machine. It is deterministic: no IO, clock, randomness, async or logging.
 //!
-//! [`State::apply`] applies one committed command and returns its reply; all other public methods
-//! read. Commands, replies and records are the messages of `muster.log.v1`. Everything about a
-//! command is in the file of its noun, see [`command`].
+//! [`State::apply`] applies one committed command and returns its reply. Commands, replies and
+//! records are the messages of `muster.log.v1`.
+//!
+//! The state consists of *subjects*. Each may use only those that precede it here:
+//!
+//! ```text
+//! rejection limits secret level texts names versions selector access rpcs
+//! license enterprise quarantine auth audit server_info restart_lease
+//! fleet events incidents notifications monitoring
+//! identity management people directory provider
+//! registration idempotency restore clock_reset rehearsal comparison invariants
+//! ```
+//!
+//! A command belongs to the last subject that it needs. Rules that several commands share borrow
+//! only their parts of the state, through a view such as [`monitoring::Evaluator`] or a handler
+//! such as `monitoring::Monitor`.
+//!
+//! Four modules know all subjects: [`command`] dispatches the commands, [`snapshot`] stores the
+//! state, `parts` makes the views and handlers, and `earlier_levels` has the rules of earlier
+//! releases. Today's rules can be read without the last one.
 
 pub mod access;
 pub mod audit;
@@ -26,6 +43,7 @@ pub mod management;
 pub mod monitoring;
 mod names;
 pub mod notifications;
+mod parts;
 pub mod people;
 mod provider;
 pub mod quarantine;
@@ -52,7 +70,9 @@ use self::audit::AuditLog;
 use self::audit::command_records::RecordPolicy;
 use self::auth::AuthState;
 use self::auth::principal::Principal;
+use self::directory::Directories;
 use self::enterprise::Enterprise;
+use self::events::EventLog;
 use self::fleet::Fleet;
 use self::idempotency::{IdempotencyCache, IdempotentRequest};
 use self::identity::IdentityState;
@@ -60,6 +80,7 @@ use self::incidents::Incidents;
 use self::level::{AppliedEntry, Feature};
 use self::license::StoredLicense;
 use self::management::Management;
+use self::monitoring::Monitoring;
 use self::notifications::Receivers;
 use self::quarantine::Quarantine;
 use self::registration::clusters::is_first_registration;
@@ -76,6 +97,9 @@ pub struct State {
     time: LogTime,
     licensing: StoredLicense,
     fleet: Fleet,
+    events: EventLog,
+    incidents: Incidents,
+    monitoring: Monitoring,
     enterprise: Enterprise,
     server: ServerInfo,
     idempotency_cache: IdempotencyCache,
@@ -85,6 +109,7 @@ pub struct State {
     audit: AuditLog,
     receivers: Receivers,
     management: Management,
+    directories: Directories,
     restart_lease: Option<Arc<muster_log::RestartLease>>,
     /// It is not stored, and no rule depends on it.
     to_compare: Option<Arc<State>>,
@@ -98,6 +123,9 @@ impl Default for State {
             time: LogTime::default(),
             licensing: StoredLicense::default(),
             fleet: Fleet::default(),
+            events: EventLog::default(),
+            incidents: Incidents::default(),
+            monitoring: Monitoring::default(),
             enterprise: Enterprise::default(),
             server: ServerInfo::default(),
             idempotency_cache: IdempotencyCache::default(),
@@ -107,6 +135,7 @@ impl Default for State {
             audit: AuditLog::default(),
             receivers: Receivers::default(),
             management: Management::default(),
+            directories: Directories::default(),
             restart_lease: None,
             to_compare: None,
         }
@@ -123,11 +152,11 @@ impl State {
     /// Applies a committed command. `time` is the leader's timestamp; if it is earlier than the
     /// last one, the last one is used instead.
     pub fn apply(&mut self, command: &Command, index: u64, time: LogTime) -> Reply {
-        self.note_gap(index, time);
+        self.management.note_gap(self.entry(), index, time);
         self.index = index;
         self.time = self.time.max(time);
         self.release_compared_state();
-        self.fleet.start_entry(index, self.time);
+        self.fleet.start_entry(index);
         let at = self.entry();
 
         // The audit record is prepared first, because the command may revoke the caller's token.
@@ -136,8 +165,8 @@ impl State {
 
         let settings = self.watched_settings();
         let outcome = self.handle(command);
-        self.note_changed_settings(&settings);
-        self.route_incidents();
+        self.agent_handler().note_changed_settings(&settings);
+        self.delivery_handler().route_incidents();
 
         if let Some(event) = event {
             let policy = match (before, &outcome, &command.kind) {
@@ -277,8 +306,16 @@ impl State {
         &self.fleet
     }
 
+    pub fn events(&self) -> &EventLog {
+        &self.events
+    }
+
+    pub fn monitoring(&self) -> &Monitoring {
+        &self.monitoring
+    }
+
     pub fn incidents(&self) -> &Incidents {
-        &self.fleet.monitoring.incidents
+        &self.incidents
     }
 
     pub fn enterprise(&self) -> &Enterprise {
@@ -313,5 +350,9 @@ impl State {
     /// Receivers of notifications.
     pub fn receivers(&self) -> &Receivers {
         &self.receivers
+    }
+
+    pub fn management(&self) -> &Management {
+        &self.management
     }
 }

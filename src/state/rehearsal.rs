@@ -13,7 +13,7 @@ impl State {
         let mut copy = self.clone();
         copy.index = self.index.saturating_add(1);
         copy.time = self.time.max(now);
-        copy.fleet.start_entry(copy.index, copy.time);
+        copy.fleet.start_entry(copy.index);
         copy
     }
 
@@ -30,6 +30,7 @@ impl State {
             return;
         }
 
-        self.fleet.evaluate(id, self.time);
+        let now = self.time;
+        self.monitor().update_if_changed(id, now);
     }
 }

@@ -45,8 +45,8 @@ impl State {
             self.management.enrollment_tokens.retain(|_| false);
         }
         self.restart_lease = None;
-        self.note_lost_id_tokens();
-        self.record_discarded_time(backup);
+        self.agent_handler().note_lost_id_tokens();
+        self.agent_handler().record_discarded_time(backup);
         self.quarantine.start(options.cause, self.time);
     }
 
@@ -86,7 +86,7 @@ impl ReplicatedCommand for ConfirmRestore {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         if state.quarantine.active.take().is_some() {
-            state.repeat_locks();
+            state.agent_handler().repeat_locks();
         }
         Ok(DONE)
     }

@@ -13,12 +13,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::auth::unused_root_token::UnusedRoot;
 use crate::enterprise::{Enterprise, LicenseRegistration};
+use crate::events::EventLog;
 use crate::fleet::attributes::{Attributes, Report};
 use crate::fleet::health::record::ClusterHealth;
 use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret, Texts};
 use crate::idempotency::{CachedResponse, IdempotencyCache};
 use crate::license::StoredLicense;
+use crate::monitoring::Monitoring;
 use crate::secret::Digest;
 use crate::server_info::ServerInfo;
 use crate::time::LogTime;
@@ -77,12 +79,16 @@ impl State {
             .chain(enterprise.map(Kind::Enterprise))
             .chain(std::iter::once(Kind::Server(server)))
             .chain(clusters)
-            .chain(self.fleet.monitoring_records())
+            .chain(self.monitoring.record(&self.events))
+            .chain(self.events.records())
+            .chain(self.incidents.records())
+            .chain(self.fleet.deleted_attributes_records())
             .chain(deleted)
             .chain(self.receivers.records())
             .chain(responses)
             .chain(self.auth.records())
             .chain(self.identity.records())
+            .chain(self.directories.records().map(Kind::Directory))
             .chain(self.management.records())
             .chain(self.restart_lease().cloned().map(Kind::RestartLease))
             .chain(self.quarantine.records())
@@ -115,7 +121,7 @@ impl State {
             deleted_attributes: count(self.fleet.deleted_attributes.len()),
             deleted_clusters: count(self.fleet.deleted.len()),
             clusters_forgotten_until_us: self.fleet.deleted.forgotten_until.as_micros(),
-            fleet_events: count(self.fleet.monitoring().events().len()),
+            fleet_events: count(self.events.len()),
             incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
             management: count(self.management.items()),
@@ -138,7 +144,7 @@ impl State {
         let mut state = State { index: summary.index, time: summary.time(), ..State::default() };
         state.raise_level(summary.format);
         state.fleet.deleted.forgotten_until = summary.clusters_forgotten_until();
-        state.fleet.start_after(state.index, state.time);
+        state.fleet.start_after(state.index);
         for record in records {
             state.load(record.kind.ok_or(StateLoadError::KindUnknown)?)?;
         }
@@ -180,7 +186,7 @@ impl State {
             fleet.deleted_attributes.len(),
         )?;
         check_count("deleted clusters", summary.deleted_clusters, fleet.deleted.len())?;
-        check_count("fleet events", summary.fleet_events, fleet.monitoring().events().len())?;
+        check_count("fleet events", summary.fleet_events, self.events.len())?;
         check_count("incidents", summary.incidents, self.incidents().len())?;
         check_count("receivers", summary.receivers, self.receivers.len())?;
         check_count("records of the management", summary.management, self.management.items())?;
@@ -202,10 +208,13 @@ impl State {
                 };
             }
             Kind::Clusters(records) => load_clusters(&mut self.fleet, records.clusters)?,
-            Kind::Monitoring(record) => self.fleet.monitoring.load(record)?,
-            Kind::FleetEvents(records) => self.fleet.monitoring.load_events(records)?,
-            Kind::IncidentCounters(it) => self.fleet.monitoring.incidents.load_counters(it),
-            Kind::Incidents(records) => self.fleet.monitoring.incidents.load(records)?,
+            Kind::Monitoring(record) => {
+                self.events = EventLog::load(&record);
+                self.monitoring = Monitoring::load(record)?;
+            }
+            Kind::FleetEvents(records) => self.events.load_events(records.events)?,
+            Kind::IncidentCounters(it) => self.incidents.load_counters(it),
+            Kind::Incidents(records) => self.incidents.load(records)?,
             Kind::DeletedAttributes(records) => self.fleet.load_deleted_attributes(records),
             Kind::DeletedClusters(it) => load_deleted_clusters(&mut self.fleet, it.clusters)?,
             Kind::Receivers(records) => self.receivers.load(records)?,
@@ -233,7 +242,7 @@ impl State {
             Kind::Refreshes(records) => self.identity.load_refresh_tokens(records)?,
             Kind::EndedGrants(records) => self.identity.load_revoked_grants(&records),
             Kind::SignIns(records) => self.identity.sign_ins.load(records),
-            Kind::Directory(records) => self.identity.directories.load(records),
+            Kind::Directory(records) => self.directories.load(records),
             Kind::UnusedRootToken(record) => {
                 self.auth.unused_root = Some(UnusedRoot::load(&record)?);
             }

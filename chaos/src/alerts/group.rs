@@ -234,7 +234,7 @@ impl<'a> Group<'a> {
 
     /// The replicas, if the leader has seen for long enough that they differ from the last report.
     fn changed_members(&self, now: u64) -> Vec<GroupMemberState> {
-        let reported = self.state.fleet().monitoring().members();
+        let reported = self.state.monitoring().members();
         let time = &self.scenario.stopped_replica.0;
         let stopped = self.scenario.stopped_region(now);
         let (since, delay) = match stopped {

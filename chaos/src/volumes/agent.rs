@@ -77,7 +77,7 @@ impl Agent {
         if let Step::Reading { ticket } = call.step
             && let Some(state) = process.finish_read(ticket)
         {
-            let Some(rollback) = state.rollback_seen_by_agent(&self.request()) else {
+            let Some(rollback) = state.agents().rollback_seen_by_agent(&self.request()) else {
                 return self.receive(&state, world);
             };
             let sequence = process.propose(Kind::RecordRollback(rollback));
@@ -87,7 +87,8 @@ impl Agent {
     }
 
     fn receive(&mut self, state: &State, world: &mut World) {
-        let Some(response) = state.sync_response(CLUSTER, &self.received, LogTime::default())
+        let Some(response) =
+            state.agents().sync_response(CLUSTER, &self.received, LogTime::default())
         else {
             return;
         };

@@ -63,7 +63,7 @@ impl Presence {
     fn read_events(&mut self, backups: Backups, grace: Duration) {
         let expected_before = self.expected;
         let state = backups.server.reader.local();
-        let events = state.fleet().monitoring().events();
+        let events = state.events();
         for event in events.after(self.last_event) {
             if event.kind() == FleetEventKind::BackupSucceeded
                 && let Some(name) = BackupName::parse(&event.current)

@@ -59,7 +59,8 @@ impl Backups {
         for DatedBackup { name, time } in backups {
             let deadline = Instant::now() + ENTRY_TIMEOUT;
             let state = self.server.reader.read_linearizable(deadline).await?;
-            if let Some(rollback) = state.rollback_seen_in_backup(&name.to_string(), time) {
+            if let Some(rollback) = state.agents().rollback_seen_in_backup(&name.to_string(), time)
+            {
                 tracing::warn!(%name, "a backup is newer than the group's log: the volumes may have been restored \
                      from an older snapshot");
                 self.server.management.send(own_call(Internal::LicenseServer), rollback).await?;

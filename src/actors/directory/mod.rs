@@ -82,14 +82,18 @@ impl FollowedConnector {
         let percent_max = self.connector.directory().removal_percent_max;
         let reported = server.reported.get(state);
         let brake = Brake { percent_max, reported: &reported, now: server.now() };
-        state.review_removals(&self.record.id, brake)
+        state.directory_view().review_removals(&self.record.id, brake)
     }
 
     /// It visits all accounts and all users of clusters.
     pub fn gaps(&self, server: &ServerContext, state: &State) -> Vec<Gap> {
         let reported = server.reported.get(state);
-        let mut gaps =
-            state.directory_gaps(&self.record.id, &self.protocol(), &reported, server.now());
+        let mut gaps = state.directory_view().directory_gaps(
+            &self.record.id,
+            &self.protocol(),
+            &reported,
+            server.now(),
+        );
 
         // Any of these users may belong to this directory.
         let outstanding = server.reported.outstanding_sign_outs(state).into_iter();
@@ -253,7 +257,7 @@ async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
             is_followed,
             held: held.map(Reason::to_message).collect(),
         };
-        if state.has(Feature::DirectoryCoverage) && state.is_new_review(&command) {
+        if state.has(Feature::DirectoryCoverage) && state.directory_view().is_new_review(&command) {
             server.proposer().execute(own_call(Internal::AuthServer), command).await?;
         }
     }
@@ -299,8 +303,9 @@ fn held_among(
     if !state.has(Feature::DirectoryCoverage) {
         return Vec::new();
     }
-    let findings =
-        user_ids.iter().map(|user_id| state.pending_finding(AccountRef { connector, user_id }));
+    let findings = user_ids
+        .iter()
+        .map(|user_id| state.directory_view().pending_finding(AccountRef { connector, user_id }));
     let pending: Reasons = findings.flat_map(|finding| Reason::all_of(&finding)).collect();
     pending.intersection(held).map(Reason::to_message).collect()
 }

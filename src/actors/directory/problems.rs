@@ -56,9 +56,13 @@ impl Report {
             connector: record.id.clone(),
             is_polled: followed.connector.directory().is_polled,
             fails_here: server.connector_states.result(record).is_some_and(|it| it.error.is_some()),
-            status: state.directory_status(&record.id),
+            status: state.directory_view().directory_status(&record.id),
             held: followed.review(server, state).held.len(),
-            faults: state.directory_faults(&record.id, &followed.protocol(), server.now()),
+            faults: state.directory_view().directory_faults(
+                &record.id,
+                &followed.protocol(),
+                server.now(),
+            ),
         }
     }
 

@@ -46,11 +46,12 @@ impl ReportedCache {
         for (id, reported) in by_cluster {
             let digest = digests.get(id).copied().flatten().unwrap_or_default();
             let version = (digest, state.management().sign_out_count(id));
-            if without_sign_outs.get(id) == Some(&version) || !state.provides_login_of(id) {
+            if without_sign_outs.get(id) == Some(&version) || !state.agents().provides_login_of(id)
+            {
                 continue;
             }
 
-            let users = reported.users().filter(|user| state.needs_sign_out(id, user));
+            let users = reported.users().filter(|user| state.agents().needs_sign_out(id, user));
             let users: Vec<UserName> = users.cloned().collect();
             if users.is_empty() {
                 without_sign_outs.insert(id.clone(), version);
@@ -67,7 +68,7 @@ impl ReportedCache {
         let mut outstanding = Vec::new();
         for (cluster, reported) in &decoded.by_cluster {
             for user in reported.users() {
-                if let Some(delay) = state.sign_out_delay(cluster, user) {
+                if let Some(delay) = state.agents().sign_out_delay(cluster, user) {
                     let (cluster, user) = (cluster.clone(), user.clone());
                     outstanding.push(OutstandingSignOut { cluster, user, delay });
                 }

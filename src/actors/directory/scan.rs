@@ -96,12 +96,14 @@ impl<'a> DirectoryScan<'a> {
         // An address is no reason for a lock, but a user whom it has locked earlier can return.
         let ignores_reported = self.state.has(Feature::ExactIdentities);
         let is_ignored = |it: &Account| ignores_reported && it.is_reported && !is_absent(it);
-        let accounts = self.state.accounts_at(self.id);
+        let accounts = self.state.accounts().accounts_at(self.id);
         accounts.filter(|account| !account.addresses.is_empty() && !is_ignored(account)).collect()
     }
 
     pub(super) fn account_of(&self, finding: &Finding) -> Option<&'a Account> {
-        self.state.stored_account(AccountRef { connector: self.id, user_id: &finding.user_id })
+        self.state
+            .accounts()
+            .stored_account(AccountRef { connector: self.id, user_id: &finding.user_id })
     }
 
     /// The accounts whose access depends on their groups.
@@ -122,7 +124,7 @@ impl<'a> DirectoryScan<'a> {
         scope: LookupScope,
     ) -> Result<Answers, ConnectorError> {
         let known: Vec<_> = accounts.iter().copied().map(known_account).collect();
-        let directory_status = self.state.directory_status(self.id);
+        let directory_status = self.state.directory_view().directory_status(self.id);
         let mut accounts = accounts.iter();
 
         let mut answers = Answers::default();
@@ -240,7 +242,7 @@ impl<'a> DirectoryScan<'a> {
 
     /// The finding that the state has for an account, whether its removal is pending or done.
     fn stored_finding(&self, account: &Account) -> Finding {
-        let mut finding = self.state.pending_finding(AccountRef::of_row(account));
+        let mut finding = self.state.directory_view().pending_finding(AccountRef::of_row(account));
         if is_absent(account) {
             finding.set_absence(absence_of(account));
         }

@@ -17,7 +17,7 @@ pub(super) async fn propose_due(server: &ServerContext) -> Result<(), CallError>
     }
 
     for (cluster, users) in server.reported.due_sign_outs(&state) {
-        if !state.is_ready_for_sign_outs(&cluster) {
+        if !state.agents().is_ready_for_sign_outs(&cluster) {
             continue;
         }
         let batch = users.iter().take(limits::SIGN_OUTS_PER_COMMAND_MAX);

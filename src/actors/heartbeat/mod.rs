@@ -182,7 +182,7 @@ fn urgency_of(server: &ServerContext, beat: &Beat) -> Urgency {
     let now = server.now();
     let is_routine = server.reader.with_local(|state| {
         let fleet = state.fleet();
-        fleet.get(&beat.id).is_some_and(|cluster| fleet.monitoring().is_routine(cluster, beat, now))
+        fleet.get(&beat.id).is_some_and(|cluster| state.evaluator().is_routine(cluster, beat, now))
     });
     if is_routine { Urgency::Routine } else { Urgency::Immediate }
 }

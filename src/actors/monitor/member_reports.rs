@@ -65,7 +65,7 @@ impl MemberReports {
         now: Instant,
     ) -> Vec<GroupMemberState> {
         let status = replica.group().status();
-        let reported = state.fleet().monitoring().members();
+        let reported = state.monitoring().members();
         self.note_answers(&status, now);
         let mut members = self.member_states(&status, reported, now);
         if state.has(Feature::PlannedRestarts) {

@@ -24,6 +24,7 @@ use muster_monitoring::recurrence::next_occurrences;
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_replica::{CallError, Command};
 use muster_state::State;
+use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
@@ -134,8 +135,8 @@ impl Leadership {
         let term = self.term;
         let now = server.now();
         let state = server.reader.local();
-        let monitoring = state.fleet().monitoring();
-        if !monitoring.is_enabled() || !has_anything_to_monitor(&state) {
+        let monitoring = state.monitoring();
+        if !state.has(Feature::FleetMonitoring) || !has_anything_to_monitor(&state) {
             return self;
         }
 
@@ -179,7 +180,7 @@ impl Leadership {
 fn has_anything_to_monitor(state: &State) -> bool {
     !state.fleet().is_empty()
         || !state.receivers().is_empty()
-        || state.fleet().monitoring().maintenance().iter().next().is_some()
+        || state.monitoring().maintenance().iter().next().is_some()
         || state.incidents().open().next().is_some()
         || state.quarantine().is_active()
 }

@@ -69,14 +69,14 @@ impl Recoveries {
             ended.min().filter(|opened| *opened + Duration::from_secs(alert_delay / 2) <= now);
 
         let checked = self.checked_until.replace(now).unwrap_or(now - START_MARGIN);
-        let outages = state.fleet().monitoring().outages().since("", checked).into_iter();
+        let outages = state.monitoring().outages().since("", checked).into_iter();
         // The time before the group existed is stored as an outage, too.
         let mut outages = outages.filter(|it| it.start != LogTime::NEVER);
         let outage = outages
             .find(|it| it.end > checked && it.start + Duration::from_secs(alert_delay) <= it.end);
 
         // Nobody reports the outage of a single replica, unless it is what remains of a larger group.
-        let had_peers = is_quarantined || state.fleet().monitoring().members().len() > 1;
+        let had_peers = is_quarantined || state.monitoring().members().len() > 1;
         let receivers = state.receivers().iter();
         if let Some(outage) = outage.filter(|_| had_peers) {
             return Some(Recovery {

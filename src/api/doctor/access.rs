@@ -165,7 +165,7 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
             &format!("muster user unlock {}", quote(user)),
         )
     };
-    state.locks_by_address_only().into_iter().map(finding).collect()
+    state.directory_view().locks_by_address_only().into_iter().map(finding).collect()
 }
 
 pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
@@ -196,7 +196,8 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
     for (id, weak) in connectors.iter().filter(|(_, it)| !it.requires_second_factor()) {
         let mut strict = connectors.iter().filter(|(_, it)| it.requires_totp());
         let bypassed = strict.find(|(strict_id, strict)| {
-            let mut addresses = state.accounts_at(strict_id).flat_map(|it| &it.addresses);
+            let mut addresses =
+                state.accounts().accounts_at(strict_id).flat_map(|it| &it.addresses);
             weak.shares_domain_with(strict) || addresses.any(|it| weak.allows_email(&it.email))
         });
         if let Some((strict_id, _)) = bypassed {

@@ -202,7 +202,7 @@ pub(crate) fn finding_names(state: &State, incident: &Incident) -> String {
         Some(problem) => problem.object.to_owned(),
         None if kind == FleetEventKind::MemberUnreachable => incident.subject.clone(),
         None if kind == FleetEventKind::RegionDisconnected => {
-            let members = state.fleet().monitoring().members().iter();
+            let members = state.monitoring().members().iter();
             let in_region = members.filter(|member| member.region == incident.subject);
             in_region.map(|member| member.name.as_str()).collect::<Vec<_>>().join(" ")
         }

@@ -82,7 +82,7 @@ fn add_login_refusal(report: &mut AgentReport, id: &str, state: &State) {
         probe.name == probe_details::LOGIN && probe.outcome == i32::from(ProbeOutcome::Passed)
     };
     let Some(probe) = report.probes.iter_mut().find(has_passed) else { return };
-    let Some(refusal) = state.login_refusal(id, state.time()) else { return };
+    let Some(refusal) = state.agents().login_refusal(id, state.time()) else { return };
 
     let mut problem = Component::OidcClient.problem("sign in", &refusal);
     problem.truncate(problem.floor_char_boundary(limits::AGENT_PROBLEM_BYTES_MAX));

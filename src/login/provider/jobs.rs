@@ -169,7 +169,7 @@ fn check_request(view: &ProviderView, request: &TokenRequest<'_>) -> Result<(), 
 /// The only audience of the ID token: the client of that cluster, or that of Muster's own login.
 fn client_for(view: &ProviderView, cluster: &str) -> Result<String, ExchangeError> {
     if !cluster.is_empty() {
-        let client = view.state.client_of_pachd(cluster).map(str::to_owned);
+        let client = view.state.people().client_of_pachd(cluster).map(str::to_owned);
         return client
             .ok_or(ExchangeError::InvalidTarget("no enrolled cluster with a login has this ID"));
     }

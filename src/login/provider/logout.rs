@@ -63,7 +63,10 @@ impl ProviderView {
                 return LogoutRequest { error: Some(LogoutError::InvalidHint), ..request };
             };
             hint.client().clone_into(&mut client);
-            self.state.last_session_of_browser(&hint.sid).clone_into(&mut request.session_id);
+            self.state
+                .accounts()
+                .last_session_of_browser(&hint.sid)
+                .clone_into(&mut request.session_id);
         }
         request.client_id.clone_from(&client);
 

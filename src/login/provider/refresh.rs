@@ -42,7 +42,7 @@ impl Provider {
         let lease =
             LeaseRefresh { grant_id: grant_id.clone(), generation, attempt, release: false };
         let needs_lease =
-            view.state.has(Feature::Accounts) && view.state.refresh_asks_provider(grant);
+            view.state.has(Feature::Accounts) && view.state.accounts().refresh_asks_provider(grant);
         // For a used token, the state returns the result of its first use or revokes the grant.
         let is_used = generation < family.generation
             || (needs_lease && !self.take_lease(&lease, request).await?);
@@ -138,7 +138,7 @@ impl Provider {
                 let account = AccountRef::of_grant(grant);
                 if connector.password_prompt().is_none()
                     && !connector.uses_assertions()
-                    && !view.state.is_refused(account)
+                    && !view.state.accounts().is_refused(account)
                 {
                     self.record_refusal(view, account, &email, origin).await;
                 }
@@ -165,7 +165,7 @@ fn requested_scopes(request: &TokenRequest<'_>, grant: &Grant) -> Result<Scopes,
 /// The time of the claims after a refresh. If the identity provider is not asked, the claims keep
 /// their time. Claims without a recorded time are as old as the grant.
 fn claims_time(view: &ProviderView, family: &RefreshRecord, grant: &Grant) -> LogTime {
-    if view.state.refresh_asks_provider(grant) {
+    if view.state.accounts().refresh_asks_provider(grant) {
         return view.now;
     }
     match grant.person.as_ref().map_or(0, |person| person.claimed_us) {

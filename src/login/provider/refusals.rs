@@ -20,7 +20,7 @@ impl ProviderView {
     pub(super) fn lacks_verified_address(&self, grant: &Grant) -> bool {
         self.state.auth().configuration().is_some_and(|own| own.require_email_verified)
             && !grant.person.as_ref().is_some_and(|person| person.email_verified)
-            && self.state.is_for_cluster(&grant.client_id, &grant.scopes)
+            && self.state.people().is_for_cluster(&grant.client_id, &grant.scopes)
     }
 }
 

@@ -316,8 +316,10 @@ impl Provider {
             let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
 
             let after = self.view().ok_or(TokenError::Unavailable)?;
-            let key_use =
-                after.state.key_use(granted.grant.as_ref().ok_or(TokenError::Unavailable)?);
+            let key_use = after
+                .state
+                .people()
+                .key_use(granted.grant.as_ref().ok_or(TokenError::Unavailable)?);
             let is_published = |signer: &TokenSigner| {
                 after.state.identity().published_keys().any(|key| key.kid == signer.kid())
             };

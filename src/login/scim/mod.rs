@@ -179,7 +179,10 @@ impl ScimSession {
     }
 
     fn resources(&self) -> Resources {
-        Resources { table: self.state.scim_table(&self.id), base_url: self.base_url.clone() }
+        Resources {
+            table: self.state.directory_view().scim_table(&self.id),
+            base_url: self.base_url.clone(),
+        }
     }
 }
 

@@ -89,7 +89,12 @@ impl ScimSession {
         body: &Bytes,
     ) -> Result<(), ScimError> {
         while Instant::now() < self.deadline {
-            let stored = self.state.scim_table(&self.id).get(schema.kind, write.id()).cloned();
+            let stored = self
+                .state
+                .directory_view()
+                .scim_table(&self.id)
+                .get(schema.kind, write.id())
+                .cloned();
             let body = body.clone();
             let command = blocking(move || write.command(schema, stored.as_ref(), &body)).await?;
 
@@ -128,7 +133,7 @@ impl ScimSession {
     }
 
     pub(super) async fn note_request(&self) {
-        let status = self.state.directory_status(&self.id);
+        let status = self.state.directory_view().directory_status(&self.id);
         let is_due = status.scim_refused_us > status.scim_request_us
             || status.scim_request() + REQUEST_TIME_PRECISION < self.server.now();
         if is_due && let Err(error) = self.execute(ChangeScimResource::default()).await {
@@ -138,7 +143,7 @@ impl ScimSession {
 
     /// Anybody can send a wrong token, so only the first refusal after an accepted request is stored.
     pub(super) async fn note_refusal(&self) {
-        let status = self.state.directory_status(&self.id);
+        let status = self.state.directory_view().directory_status(&self.id);
         if !self.state.has(Feature::DirectoryCoverage)
             || status.scim_refused_us > status.scim_request_us
         {
@@ -152,7 +157,12 @@ impl ScimSession {
 
     async fn execute(&self, mut command: ChangeScimResource) -> Result<(), CallError> {
         let names = self.connector.group_names();
-        let stored = self.state.scim_table(&self.id).get(ScimKind::Group, command.id).cloned();
+        let stored = self
+            .state
+            .directory_view()
+            .scim_table(&self.id)
+            .get(ScimKind::Group, command.id)
+            .cloned();
         if command.kind() == ScimKind::Group && self.state.has(Feature::DirectoryCoverage) {
             let sent = ScimResource { content: command.content.clone(), ..ScimResource::default() };
             let versions = stored.iter().chain([&sent]);

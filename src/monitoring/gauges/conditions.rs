@@ -24,10 +24,10 @@ pub(super) fn publish_conditions(state: &State, now: LogTime) {
 }
 
 fn conditions(state: &State, now: LogTime) -> Counts<&str, 3> {
-    let monitoring = state.fleet().monitoring();
+    let evaluator = state.evaluator();
     let mut counts = Counts::new();
     for (_, cluster) in state.fleet().iter().filter(|(id, it)| !it.is_own_registration(id)) {
-        let is_planned = || monitoring.maintenance_end(cluster, now).is_some();
+        let is_planned = || evaluator.maintenance_end(cluster, now).is_some();
         let (condition, component) = match cluster.health.timeline().liveness() {
             Liveness::Up => ("up", ""),
             Liveness::Down(_) | Liveness::Absent if is_planned() => ("planned", ""),

@@ -38,7 +38,7 @@ impl FleetGauges {
             self.update_disruptions(state);
             outages::publish_disruptions(state);
         });
-        let events = state.fleet().monitoring().events().last();
+        let events = state.events().last();
         gauge!("muster_fleet_events").set(to_f64(events));
     }
 

@@ -12,7 +12,7 @@ use muster_base::runtime::telemetry::to_f64;
 use muster_replica::Reader;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status;
-use muster_state::monitoring::Monitoring;
+use muster_state::monitoring::Evaluator;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
 
@@ -102,7 +102,7 @@ struct FleetScan {
 }
 
 fn scan(state: &State, now: LogTime) -> FleetScan {
-    let monitoring = state.fleet().monitoring();
+    let monitoring = state.monitoring();
     // `None` for the empty region, with which comparisons are slow on some processors.
     let mut ages: BTreeMap<Option<&str>, [u64; AGES]> = BTreeMap::new();
     let mut scan = FleetScan::default();
@@ -114,7 +114,7 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
         if let Some(count) = ages.get_mut(age_position(cluster, now)) {
             *count += 1;
         }
-        scan.count_overlays(monitoring, cluster, now);
+        scan.count_overlays(state.evaluator(), cluster, now);
         scan.count_alerted(cluster);
     }
 
@@ -133,14 +133,14 @@ fn age_position(cluster: &Cluster, now: LogTime) -> usize {
 }
 
 impl FleetScan {
-    fn count_overlays(&mut self, monitoring: &Monitoring, cluster: &Cluster, now: LogTime) {
+    fn count_overlays(&mut self, evaluator: Evaluator<'_>, cluster: &Cluster, now: LogTime) {
         let health = &cluster.health;
         let overlays = [
-            monitoring.maintenance_end(cluster, now).is_some(),
+            evaluator.maintenance_end(cluster, now).is_some(),
             cluster.attributes.as_ref().is_some_and(|it| it.muted),
             health.flapping,
             health.status >= Status::Missing && !health.alerted,
-            monitoring.is_secret_rejected(cluster, now),
+            evaluator.is_secret_rejected(cluster, now),
         ];
         for (count, applies) in self.overlays.iter_mut().zip(overlays) {
             *count += u64::from(applies);

@@ -160,7 +160,7 @@ impl Planner<'_> {
         }
 
         let mut clients = self.state.identity().clients().iter();
-        let client = clients.find(|client| self.state.is_client_of_cluster(&client.id))?;
+        let client = clients.find(|client| self.state.people().is_client_of_cluster(&client.id))?;
         Some(SetupError {
             summary:
                 "a new issuer would break logins at enrolled clusters; keep the previous one, or \

@@ -205,6 +205,19 @@ impl AuthState {
         })
     }
 
+    /// Checks permissions that a command needs in addition to its access rule. Every caller passes
+    /// while auth is off.
+    pub(crate) fn require_if_on(
+        &self,
+        caller: &Principal,
+        permissions: &[Permission],
+    ) -> Result<(), Rejection> {
+        if !self.is_on() {
+            return Ok(());
+        }
+        self.require_permissions(caller, permissions, &Resource::Cluster)
+    }
+
     /// Which permissions the principal has through the bindings of the cluster, project and repo.
     /// Fails if a permission is missing and the resource has no role binding.
     pub fn authorize(

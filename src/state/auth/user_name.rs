@@ -2,10 +2,11 @@
 //!
 //! Stored records and messages have principals as plain strings, so some functions take those.
 
+use muster_log::Rejection;
 use muster_text::case;
 
-use crate::management::locks::check_user;
-use crate::secret;
+use crate::rejection::invalid;
+use crate::{limits, secret};
 
 /// The list of all prefixes in `principal` needs it.
 pub(super) const USER_PREFIX: &str = "user:";
@@ -77,5 +78,14 @@ impl UserName {
     pub fn fingerprint(&self) -> u64 {
         let digest = secret::token_digest(case::fold(&self.0));
         digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    }
+}
+
+/// Rejects everything but a user: root, in particular, cannot be locked.
+pub fn check_user(user: &str) -> Result<(), Rejection> {
+    limits::check_text("user", user, limits::PRINCIPAL_BYTES_MAX)?;
+    match UserName::address_in(user) {
+        Some(email) if !email.is_empty() && email.trim() == email => Ok(()),
+        _ => Err(invalid("user", "it must be an e-mail address, or user:EMAIL")),
     }
 }

@@ -17,12 +17,13 @@ use std::time::Duration;
 
 use muster_log::{Absence, Finding, PendingRemoval};
 
+use super::DirectoryView;
 use super::findings::{is_absent, is_certain};
 use super::reason::{Reason, Reasons, part_of};
 use super::reported::Reported;
+use crate::LogTime;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
-use crate::{LogTime, State};
 
 /// The percentage applies only above this many removals, so that people can leave a small team.
 pub const ALWAYS_ALLOWED: usize = 10;
@@ -129,9 +130,9 @@ impl Tally<'_> {
     }
 }
 
-impl State {
+impl<'a> DirectoryView<'a> {
     /// Decides which pending removals are due, and which the brake holds.
-    pub fn review_removals(&self, connector: &str, brake: Brake<'_>) -> Review {
+    pub fn review_removals(self, connector: &str, brake: Brake<'_>) -> Review {
         let Some(directory) = self.directory(connector) else { return Review::default() };
         let held_reasons = self.reasons_to_hold(connector, brake);
         let mut review = Review::default();
@@ -142,7 +143,7 @@ impl State {
             let finding = self.pending_finding(key);
             // The groups of a reported account are unreliable, so nothing is done about them.
             if finding.absence() == Absence::None
-                && self.stored_account(key).is_some_and(|it| it.is_reported)
+                && self.accounts().stored_account(key).is_some_and(|it| it.is_reported)
             {
                 continue;
             }
@@ -150,7 +151,7 @@ impl State {
             let all = Reason::all_of(&finding);
             let mut kept = kept_reasons(removal, &finding, &held_reasons);
             // Lower levels cannot carry out a part of a removal.
-            if !kept.is_empty() && !self.has(Feature::DirectoryCoverage) {
+            if !kept.is_empty() && !self.entry.has(Feature::DirectoryCoverage) {
                 kept.clone_from(&all);
             }
 
@@ -175,7 +176,7 @@ impl State {
         review
     }
 
-    fn reasons_to_hold(&self, connector: &str, brake: Brake<'_>) -> Reasons {
+    fn reasons_to_hold(self, connector: &str, brake: Brake<'_>) -> Reasons {
         let Some(tally) = self.tally(connector, brake) else { return Reasons::new() };
         let is_reviewed = self.directory_status(connector).is_followed;
         if !is_reviewed && tally.is_mistake_as_a_whole() {
@@ -208,7 +209,7 @@ impl State {
     }
 
     /// The recorded holds, unless their repair has ended or the connector has changed.
-    fn lasting_holds(&self, connector: &str, brake: Brake<'_>) -> Reasons {
+    fn lasting_holds(self, connector: &str, brake: Brake<'_>) -> Reasons {
         let status = self.directory_status(connector);
         let version = self.identity.connectors.get(connector).map(|it| it.version);
         if version != Some(status.reviewed_version) {
@@ -233,7 +234,7 @@ impl State {
 
     /// The loss of a group without roles harms nobody. A cluster without a report may have roles for any
     /// group.
-    fn harmless_reasons<'a>(&'a self, reported: &'a Reported) -> impl Fn(&Reason) -> bool {
+    fn harmless_reasons(self, reported: &'a Reported) -> impl Fn(&Reason) -> bool {
         let with_roles = self.groups_with_roles(reported);
         move |reason| match reason {
             Reason::Absent(_) => false,
@@ -244,7 +245,7 @@ impl State {
     }
 
     /// None if the brake is off, or has nothing to hold.
-    fn tally<'a>(&'a self, connector: &'a str, brake: Brake<'_>) -> Option<Tally<'a>> {
+    fn tally(self, connector: &'a str, brake: Brake<'_>) -> Option<Tally<'a>> {
         let directory = self.directory(connector)?;
         let oldest = directory.pending.values().map(PendingRemoval::since).min()?;
         if brake.percent_max >= 100 {
@@ -262,7 +263,7 @@ impl State {
 
         let mut account_count = 0;
         let mut login_count = 0;
-        for account in self.accounts_at(connector) {
+        for account in self.accounts().accounts_at(connector) {
             let recent = account.last_removal.as_ref().filter(|removal| {
                 removal.counts_for_brake
                     && removal.removed() > directory.status.approved()

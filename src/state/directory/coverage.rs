@@ -10,10 +10,11 @@ use muster_text::case;
 use super::findings::is_absent;
 use super::reported::Reported;
 use super::scim::{GroupNames, ScimTable, content_of};
+use super::{DirectoryHandler, DirectoryView};
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{current_address, held_addresses, last_login};
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
 /// Some providers send only changes, and a small team may have none for weeks.
 pub const SILENT_DAYS: u64 = 30;
@@ -73,9 +74,9 @@ pub enum Protocol {
     Scim(GroupNames),
 }
 
-impl State {
+impl DirectoryView<'_> {
     /// The gaps that break the coverage, and so open incidents. They cost little to find.
-    pub fn directory_faults(&self, connector: &str, protocol: &Protocol, now: LogTime) -> Vec<Gap> {
+    pub fn directory_faults(self, connector: &str, protocol: &Protocol, now: LogTime) -> Vec<Gap> {
         let status = self.directory_status(connector);
         let mut gaps = Vec::new();
         match protocol {
@@ -103,7 +104,7 @@ impl State {
 
     /// All gaps, the faults first.
     pub fn directory_gaps(
-        &self,
+        self,
         connector: &str,
         protocol: &Protocol,
         reported: &Reported,
@@ -125,9 +126,10 @@ impl State {
         gaps
     }
 
-    fn unlocked_leavers(&self, connector: &str) -> Vec<String> {
+    fn unlocked_leavers(self, connector: &str) -> Vec<String> {
         let locks = self.management.locks();
-        let leavers = self.accounts_at(connector).filter(|it| is_absent(it) && !it.is_reported);
+        let leavers =
+            self.accounts().accounts_at(connector).filter(|it| is_absent(it) && !it.is_reported);
         let unlocked =
             leavers.filter(|account| !locks.is_account_locked(AccountRef::of_row(account)));
         let addresses =
@@ -137,12 +139,12 @@ impl State {
 
     /// A directory can take only those groups from an account that the account has.
     fn unknown_memberships(
-        &self,
+        self,
         connector: &str,
         reported: &Reported,
         now: LogTime,
     ) -> BTreeSet<String> {
-        let followed = self.accounts_at(connector).filter(|it| self.keeps_access(it));
+        let followed = self.accounts().accounts_at(connector).filter(|it| self.keeps_access(it));
         let mut memberships = BTreeSet::new();
         for email in followed.flat_map(held_addresses).map(|address| &address.email) {
             let user = UserName::of_address(email);
@@ -154,7 +156,7 @@ impl State {
                 continue;
             }
 
-            let holders = self.holders_of(email);
+            let holders = self.accounts().holders_of(email);
             for group in reported.groups_of(&user) {
                 if !holders.iter().any(|holder| holder.account.groups.contains(group)) {
                     memberships.insert(format!("{email} in {group}"));
@@ -164,7 +166,7 @@ impl State {
         memberships
     }
 
-    fn scim_gaps(&self, connector: &str, names: &GroupNames, reported: &Reported) -> Vec<Gap> {
+    fn scim_gaps(self, connector: &str, names: &GroupNames, reported: &Reported) -> Vec<Gap> {
         let table = self.scim_table(connector);
         let with_roles = self.groups_with_roles(reported);
         let mut groups_by_claim: BTreeMap<String, Vec<u64>> = BTreeMap::new();
@@ -177,7 +179,9 @@ impl State {
         let mut unmatched_accounts = Vec::new();
         let mut unmatched_groups = BTreeSet::new();
         let mut unlisted_members = Vec::new();
-        for account in self.accounts_at(connector).filter(|account| self.keeps_access(account)) {
+        for account in
+            self.accounts().accounts_at(connector).filter(|account| self.keeps_access(account))
+        {
             let address = current_address(account).map_or("", |address| &address.email);
             let Some(user) = active_user(&table, account) else {
                 unmatched_accounts.push(address.to_owned());
@@ -206,21 +210,26 @@ impl State {
     }
 
     /// Whether the account is neither locked nor about to be.
-    fn keeps_access(&self, account: &Account) -> bool {
+    fn keeps_access(self, account: &Account) -> bool {
         let key = AccountRef::of_row(account);
         !is_absent(account)
             && !account.is_reported
             && self.pending_finding(key).absence() == Absence::None
             && !self.management.locks().is_account_locked(key)
     }
+}
 
+impl DirectoryHandler<'_> {
     /// Runs for an account that a limit has deleted.
     pub(crate) fn note_displaced(&mut self, account: &Account) {
         let connector = AccountRef::of_row(account).connector;
         let last_login = last_login(account).max(account.cluster_login().unwrap_or(LogTime::NEVER));
-        let may_have_tokens = self.time < last_login + limits::CLUSTER_SESSION_LIFETIME;
-        if may_have_tokens && !is_absent(account) && self.directory(connector).is_some() {
-            self.identity.directories.of_mut(connector).status.set_displaced(self.time);
+        let may_have_tokens = self.entry.time < last_login + limits::CLUSTER_SESSION_LIFETIME;
+        if may_have_tokens
+            && !is_absent(account)
+            && self.directory_view().directory(connector).is_some()
+        {
+            self.directories.of_mut(connector).status.set_displaced(self.entry.time);
         }
     }
 }

@@ -10,6 +10,7 @@ use super::brake::waiting_reasons;
 use super::findings::ends_access;
 use super::locks::connector_principal;
 use super::reason::{Reason, part_of};
+use super::{DirectoryHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
@@ -30,10 +31,10 @@ pub fn version<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> String {
     hex::encode(hash.finalize().get(..VERSION_BYTES).unwrap_or_default())
 }
 
-impl State {
+impl DirectoryView<'_> {
     /// The parts of the pending removals that a decision concerns. The state cannot know which of them the
     /// brake holds, but the leader carries out all others within a second.
-    fn findings_to_decide(&self, decision: &DecideRemovals) -> Vec<Finding> {
+    fn findings_to_decide(self, decision: &DecideRemovals) -> Vec<Finding> {
         let connector = decision.connector_id.as_str();
         let only = decision.reason.as_ref().map(Reason::from_message);
 
@@ -48,11 +49,13 @@ impl State {
         }
         findings
     }
+}
 
+impl DirectoryHandler<'_> {
     fn decide_about(&mut self, user_id: &str, decision: &DecideRemovals) {
         let connector = decision.connector_id.as_str();
-        let finding = self.pending_finding(AccountRef { connector, user_id });
-        let pending = &mut self.identity.directories.of_mut(connector).pending;
+        let finding = self.directory_view().pending_finding(AccountRef { connector, user_id });
+        let pending = &mut self.directories.of_mut(connector).pending;
         let Some(removal) = pending.get_mut(user_id) else { return };
 
         match (&decision.reason, decision.approves) {
@@ -83,7 +86,8 @@ impl ReplicatedCommand for DecideRemovals {
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let verb = if self.approves { "approves" } else { "discards" };
-        let text = format!("{verb} {} removals", state.findings_to_decide(self).len());
+        let text =
+            format!("{verb} {} removals", state.directory_view().findings_to_decide(self).len());
         match &self.reason {
             Some(reason) => Some(format!("{text} for {}", Reason::from_message(reason).name())),
             None => Some(text),
@@ -95,17 +99,17 @@ impl ReplicatedCommand for DecideRemovals {
         if self.reason.is_some() {
             state.require(Feature::DirectoryCoverage)?;
         }
-        let findings = state.findings_to_decide(self);
+        let findings = state.directory_view().findings_to_decide(self);
         if findings.is_empty() || version(&findings) != self.version {
             return Err(rejection::new(RejectionKind::RemovalsChanged));
         }
 
         for finding in &findings {
-            state.decide_about(&finding.user_id, self);
+            state.directory_handler().decide_about(&finding.user_id, self);
         }
         if self.approves {
             let now = state.time;
-            let status = &mut state.identity.directories.of_mut(&self.connector_id).status;
+            let status = &mut state.directories.of_mut(&self.connector_id).status;
             status.set_approved(now);
             // The holds end now and not with the leader's next review. A leaver who arrived in between
             // would be held, and would keep the hold alive for all later ones.
@@ -118,9 +122,9 @@ impl ReplicatedCommand for DecideRemovals {
     }
 }
 
-impl State {
+impl DirectoryView<'_> {
     /// Whether the review would change the state.
-    pub fn is_new_review(&self, review: &ReviewDirectory) -> bool {
+    pub fn is_new_review(self, review: &ReviewDirectory) -> bool {
         let status = self.directory_status(&review.connector_id);
         let recorded = status.holds.iter().filter_map(|hold| hold.reason.as_ref());
         let is_outdated = status.reviewed_version != review.connector_version;
@@ -142,13 +146,15 @@ impl ReplicatedCommand for ReviewDirectory {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::DirectoryCoverage)?;
-        state.require_connector_version(&self.connector_id, self.connector_version)?;
+        state
+            .directory_view()
+            .require_connector_version(&self.connector_id, self.connector_version)?;
         if self.held.len() > limits::HELD_REASONS_MAX {
             return Err(rejection::too_many("reasons", limits::HELD_REASONS_MAX));
         }
 
         let now = state.time;
-        let status = &mut state.identity.directories.of_mut(&self.connector_id).status;
+        let status = &mut state.directories.of_mut(&self.connector_id).status;
         let has_stopped = status.is_followed && !self.is_followed;
         let earlier = std::mem::take(&mut status.holds);
         for reason in &self.held {

@@ -2,17 +2,17 @@
 
 use muster_log::{Account, EntryChange};
 
-use crate::auth::user_name::UserName;
+use super::DirectoryHandler;
+use crate::auth::user_name::{UserName, check_user};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address};
-use crate::management::locks::check_user;
 use crate::time::TICK;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
-impl State {
+impl DirectoryHandler<'_> {
     pub(super) fn follow_entry(&mut self, connector: &str, change: &EntryChange) {
         let key = AccountRef { connector, user_id: &change.user_id };
-        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        let Some(mut account) = self.accounts().stored_account(key).cloned() else { return };
         let name = UserName::of_address(&change.address).into_principal();
         if check_user(&name).is_err() || change.entry_id.len() > limits::TEXT_BYTES_MAX {
             return;
@@ -21,14 +21,14 @@ impl State {
         account.entry_id.clone_from(&change.entry_id);
         // An address that a colleague still has is a typing error, and must not make them one person.
         let is_free = !self.has_present_holder(connector, &name);
-        let has_moved = is_free && move_to(&mut account, &change.address, self.time);
+        let has_moved = is_free && move_to(&mut account, &change.address, self.entry.time);
         self.identity.sign_ins.accounts.set(account);
         if !has_moved {
             return;
         }
 
         // The same follows from a login with this address.
-        self.hand_over_address(&change.address);
+        self.people_handler().hand_over_address(&change.address);
         self.extend_lock(&name, key.to_id());
         self.add_addresses_to_lock(key);
     }

@@ -7,6 +7,7 @@ use muster_log::{
 
 use super::lag::note_server;
 use super::reason::Reason;
+use super::{DirectoryHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -68,13 +69,13 @@ pub(super) enum Source {
     Scim,
 }
 
-impl State {
+impl<'a> DirectoryView<'a> {
     /// The part of an account's pending removal that still applies. The finding is empty if no
     /// removal is pending, or if the removal is outdated.
-    pub fn pending_finding(&self, key: AccountRef<'_>) -> Finding {
+    pub fn pending_finding(self, key: AccountRef<'_>) -> Finding {
         let empty_finding = Finding { user_id: key.user_id.to_owned(), ..Finding::default() };
         let Some(removal) = self.pending_removal(key) else { return empty_finding };
-        let Some(account) = self.stored_account(key) else { return empty_finding };
+        let Some(account) = self.accounts().stored_account(key) else { return empty_finding };
 
         // A change of the connector voids the findings of its searches, because the change may
         // correct the setting that has caused them.
@@ -92,82 +93,90 @@ impl State {
         finding
     }
 
-    pub(super) fn pending_removal(&self, key: AccountRef<'_>) -> Option<&PendingRemoval> {
+    pub(super) fn pending_removal(self, key: AccountRef<'_>) -> Option<&'a PendingRemoval> {
         self.directory(key.connector)?.pending.get(key.user_id)
     }
 
+    pub(super) fn require_connector_version(self, id: &str, version: i64) -> Result<(), Rejection> {
+        if self.identity.connectors.require(id)?.version == version {
+            return Ok(());
+        }
+        Err(invalid("connector", "it has changed during the check"))
+    }
+}
+
+impl DirectoryHandler<'_> {
     /// Replaces the pending removal of an account, or deletes it if the finding takes nothing away.
     /// Only groups that the account has can be removed.
     pub(super) fn set_pending(&mut self, connector: &str, mut finding: Finding, source: Source) {
         let user_id = finding.user_id.clone();
         let key = AccountRef { connector, user_id: &user_id };
-        let Some(account) = self.stored_account(key) else { return };
+        let Some(account) = self.accounts().stored_account(key) else { return };
         let removed_groups =
             account.groups.iter().filter(|group| finding.lost_groups.contains(group));
         finding.lost_groups = removed_groups.cloned().collect();
 
         let is_void = is_absent(account) || !ends_access(&finding);
-        if !Reason::all_of(&self.pending_finding(key)).is_subset(&Reason::all_of(&finding)) {
+        if !Reason::all_of(&self.directory_view().pending_finding(key))
+            .is_subset(&Reason::all_of(&finding))
+        {
             self.note_repair(connector);
         }
         if is_void {
-            self.identity.directories.of_mut(connector).pending.remove(&user_id);
+            self.directories.of_mut(connector).pending.remove(&user_id);
             return;
         }
         // A repeated finding keeps the approval and the log index of its removal.
-        if finding == self.pending_finding(key) {
+        if finding == self.directory_view().pending_finding(key) {
             return;
         }
 
-        let since = self.pending_removal(key).map_or(self.time, PendingRemoval::since);
+        let since = self
+            .directory_view()
+            .pending_removal(key)
+            .map_or(self.entry.time, PendingRemoval::since);
         let mut removal = PendingRemoval {
             finding: Some(finding),
-            index: self.index,
+            index: self.entry.index,
             ..PendingRemoval::default()
         };
         removal.set_since(since);
-        removal.set_found(self.time);
+        removal.set_found(self.entry.time);
         if let Source::Search { asked, connector_version } = source {
             removal.set_found(asked);
             removal.connector_version = Some(connector_version);
         }
-        self.identity.directories.of_mut(connector).pending.insert(user_id, removal);
+        self.directories.of_mut(connector).pending.insert(user_id, removal);
     }
 
     /// Runs when the directory takes a removal back.
     pub(super) fn note_repair(&mut self, connector: &str) {
-        if self.directory(connector).is_some_and(|directory| !directory.status.holds.is_empty()) {
-            self.identity.directories.of_mut(connector).status.set_repaired(self.time);
+        if self
+            .directory_view()
+            .directory(connector)
+            .is_some_and(|directory| !directory.status.holds.is_empty())
+        {
+            self.directories.of_mut(connector).status.set_repaired(self.entry.time);
         }
     }
 
     /// Keeps the groups in an account's pending removal, although the account is about to get claims of
     /// this time. That is right if the claims were `requested` before the removal was found.
     pub(crate) fn keep_lost_groups(&mut self, key: AccountRef<'_>, requested: LogTime) {
-        if !self.has(Feature::DirectoryCoverage) {
+        if !self.entry.has(Feature::DirectoryCoverage) {
             return;
         }
 
-        let now = self.time;
-        let is_newer = self.pending_removal(key).is_some_and(|it| it.found() > requested);
+        let now = self.entry.time;
+        let is_newer =
+            self.directory_view().pending_removal(key).is_some_and(|it| it.found() > requested);
         if is_newer
-            && !self.pending_finding(key).lost_groups.is_empty()
+            && !self.directory_view().pending_finding(key).lost_groups.is_empty()
             && let Some(removal) =
-                self.identity.directories.of_mut(key.connector).pending.get_mut(key.user_id)
+                self.directories.of_mut(key.connector).pending.get_mut(key.user_id)
         {
             removal.set_found(now);
         }
-    }
-
-    pub(super) fn require_connector_version(
-        &self,
-        id: &str,
-        version: i64,
-    ) -> Result<(), Rejection> {
-        if self.identity.connectors.require(id)?.version == version {
-            return Ok(());
-        }
-        Err(invalid("connector", "it has changed during the check"))
     }
 }
 
@@ -184,7 +193,7 @@ impl ReplicatedCommand for RecordFindings {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Directories)?;
         let connector = self.connector_id.as_str();
-        state.require_connector_version(connector, self.connector_version)?;
+        state.directory_view().require_connector_version(connector, self.connector_version)?;
         if !self.entry_changes.is_empty() {
             state.require(Feature::DirectoryCoverage)?;
         }
@@ -199,35 +208,39 @@ impl ReplicatedCommand for RecordFindings {
         let source = Source::Search { asked, connector_version: self.connector_version };
         for finding in &self.findings {
             let key = AccountRef { connector, user_id: &finding.user_id };
-            let Some(account) = state.account_unchanged_since(key, asked) else { continue };
+            let Some(account) = state.directory_view().account_unchanged_since(key, asked) else {
+                continue;
+            };
             let lacks_evidence = finding.absence() != Absence::None && !is_certain(finding);
             if account.is_reported && !is_absent(account) && lacks_evidence {
-                state.forget_reported_account(key);
+                state.directory_handler().forget_reported_account(key);
                 continue;
             }
 
             if finding.absence() == Absence::None {
-                state.readmit(key);
+                state.directory_handler().readmit(key);
             }
-            state.set_pending(connector, finding.clone(), source);
+            state.directory_handler().set_pending(connector, finding.clone(), source);
         }
         for change in &self.entry_changes {
             let key = AccountRef { connector, user_id: &change.user_id };
-            if state.account_unchanged_since(key, asked).is_some() {
-                state.follow_entry(connector, change);
+            if state.directory_view().account_unchanged_since(key, asked).is_some() {
+                state.directory_handler().follow_entry(connector, change);
             }
         }
 
         for user_id in &self.replicated {
             let key = AccountRef { connector, user_id };
-            if let Some(mut account) = state.account_unchanged_since(key, asked).cloned() {
+            if let Some(mut account) =
+                state.directory_view().account_unchanged_since(key, asked).cloned()
+            {
                 account.gained_at_server.clear();
                 state.identity.sign_ins.accounts.set(account);
             }
         }
 
         let entry = state.entry();
-        let status = &mut state.identity.directories.of_mut(connector).status;
+        let status = &mut state.directories.of_mut(connector).status;
         status.expects_more = self.has_more;
         if let Some(result) = &self.result {
             finish_round(status, result);
@@ -237,11 +250,11 @@ impl ReplicatedCommand for RecordFindings {
     }
 }
 
-impl State {
+impl<'a> DirectoryView<'a> {
     /// None if a login or a removal has changed the account since the directory was `asked`, so that the
     /// answer may be outdated. Such a removal can come from the round of another leader.
-    fn account_unchanged_since(&self, key: AccountRef<'_>, asked: LogTime) -> Option<&Account> {
-        let account = self.stored_account(key)?;
+    fn account_unchanged_since(self, key: AccountRef<'_>, asked: LogTime) -> Option<&'a Account> {
+        let account = self.accounts().stored_account(key)?;
         if last_login(account).max(last_removed(account)) > asked { None } else { Some(account) }
     }
 }

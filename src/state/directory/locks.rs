@@ -14,15 +14,16 @@ use std::sync::Arc;
 
 use muster_log::{Absence, AccountId, FleetEventKind, UserLock};
 
+use super::DirectoryHandler;
 use super::findings::is_absent;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
+use crate::limits;
 use crate::people::end_access::Scope;
 use crate::texts::sanitized;
-use crate::{State, limits};
 
 /// The connector as the author of locks, events and audit records.
 pub(crate) fn connector_principal(id: &str) -> Principal {
@@ -30,18 +31,18 @@ pub(crate) fn connector_principal(id: &str) -> Principal {
     Principal::TokenOwner(Arc::from(name))
 }
 
-impl State {
+impl DirectoryHandler<'_> {
     /// Locks one account and its addresses. An existing lock keeps its author. If no lock can be
     /// stored, the account's access at Muster still ends.
     pub(crate) fn lock_for_connector(&mut self, account: AccountRef<'_>, reason: &str) {
         // The empty list adds no names: the person has only the addresses of this account.
-        let person = self.user_with(vec![account.to_id()], []);
+        let person = self.people().user_with(vec![account.to_id()], []);
         let names = person.names.clone();
         let Some(lock) = self.existing_or_new_lock(account, &person, reason) else {
-            self.end_access(Scope::DirectoryLock(&person));
+            self.people_handler().end_access(Scope::DirectoryLock(&person));
             return;
         };
-        self.enforce_lock(lock, person);
+        self.people_handler().enforce_lock(lock, person);
 
         // The directory may already have given one of the addresses to somebody else.
         for name in &names {
@@ -58,18 +59,21 @@ impl State {
         person: &User,
         reason: &str,
     ) -> Option<UserLock> {
-        let email = &current_address(self.stored_account(account)?)?.email;
+        let email = &current_address(self.accounts().stored_account(account)?)?.email;
         let mut name = UserName::of_address(email).into_principal();
         // An address that now belongs to somebody else must not become the name of the lock.
         // The lock then gets a placeholder, such as `user:former/ann@example.com`.
         if !person.has_name(&name) {
-            name = self.name_for_former_owner(email);
+            name = self.people().name_for_former_owner(email);
         }
-        if let Some(existing) = self.lock_of_person(&name, person) {
+        if let Some(existing) = self.people().lock_of_person(&name, person) {
             return Some(existing.clone());
         }
 
-        let lock = self.new_lock(&name, person, &connector_principal(account.connector)).ok()?;
+        let lock = self
+            .people_handler()
+            .new_lock(&name, person, &connector_principal(account.connector))
+            .ok()?;
         Some(UserLock {
             connector_id: account.connector.to_owned(),
             reason: reason.to_owned(),
@@ -81,7 +85,7 @@ impl State {
     /// directory of this connector.
     pub(crate) fn has_present_holder(&self, connector: &str, name: &str) -> bool {
         let email = UserName::without_prefix(name);
-        self.holders_of(email).iter().any(|holder| {
+        self.accounts().holders_of(email).iter().any(|holder| {
             let account = AccountRef::of_row(holder.account);
             let address = current_address(holder.account);
             // `is_absent` finds a removal that was carried out, and `pending_finding` finds a
@@ -89,7 +93,7 @@ impl State {
             account.connector == connector
                 && address.is_some_and(|address| UserName::are_same(&address.email, email))
                 && !is_absent(holder.account)
-                && self.pending_finding(account).absence() == Absence::None
+                && self.directory_view().pending_finding(account).absence() == Absence::None
         })
     }
 
@@ -98,7 +102,7 @@ impl State {
     pub(super) fn yield_address_to(&mut self, account: AccountRef<'_>, name: &str) {
         let email = UserName::without_prefix(name);
         if !self.management.locks.is_account_locked(account)
-            && !self.is_deactivated(account, email)
+            && !self.directory_view().is_deactivated(account, email)
             && !self.may_be_reported_leaver(account, email)
         {
             self.yield_address(account.connector, name);
@@ -111,7 +115,7 @@ impl State {
         if self.is_id_of_active_scim_user(account) {
             return false;
         }
-        self.holders_of(email).iter().any(|holder| {
+        self.accounts().holders_of(email).iter().any(|holder| {
             let entry_id = &holder.account.entry_id;
             holder.account.is_reported
                 && is_absent(holder.account)
@@ -123,7 +127,7 @@ impl State {
     fn yield_address(&mut self, connector: &str, name: &str) {
         if self.management.locks.of_address(name).all(|lock| lock.connector_id == connector) {
             // After a failure the address stays locked, which is the safe outcome.
-            drop(self.release_address(name));
+            drop(self.people_handler().release_address(name));
         }
     }
 
@@ -135,7 +139,7 @@ impl State {
                 continue;
             }
             // The lock stays for the other account, and yields the address at this one's next login.
-            if self.has(Feature::DirectoryCoverage) && self.has_absent_account(lock) {
+            if self.entry.has(Feature::DirectoryCoverage) && self.has_absent_account(lock) {
                 let mut rest = lock.clone();
                 rest.accounts.retain(|id| AccountRef::of_id(id) != account);
                 self.management.locks.set(rest);
@@ -143,15 +147,20 @@ impl State {
             }
 
             let author = connector_principal(account.connector);
-            self.record_change(FleetEventKind::UserUnlocked, &lock.user, &author);
-            self.end_lock(lock.clone());
+            self.events.record_change(
+                self.entry,
+                FleetEventKind::UserUnlocked,
+                &lock.user,
+                &author,
+            );
+            self.people_handler().end_lock(lock.clone());
         }
     }
 
     fn has_absent_account(&self, lock: &UserLock) -> bool {
         lock.accounts
             .iter()
-            .any(|id| self.stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
+            .any(|id| self.accounts().stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
     }
 
     /// Runs when the directory has given an account another address. A lock of the account then covers
@@ -159,8 +168,8 @@ impl State {
     pub(crate) fn add_addresses_to_lock(&mut self, account: AccountRef<'_>) {
         let lock = self.management.locks.of_account(account).next().cloned();
         if let Some(lock) = lock {
-            let person = self.user_with(vec![account.to_id()], []);
-            self.enforce_lock(lock, person);
+            let person = self.people().user_with(vec![account.to_id()], []);
+            self.people_handler().enforce_lock(lock, person);
         }
     }
 
@@ -168,7 +177,8 @@ impl State {
     /// must not undo the removal from another.
     fn is_absent_elsewhere(&self, lock: &UserLock, connector: &str) -> bool {
         let mut other_accounts = lock.accounts.iter().filter(|id| id.connector_id != connector);
-        other_accounts.any(|id| self.stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
+        other_accounts
+            .any(|id| self.accounts().stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
     }
 
     /// Runs when an account has tried to log in with the locked address `user`. The account joins
@@ -181,26 +191,26 @@ impl State {
     /// Any other account may belong to the next owner of the address. A connector's lock takes no
     /// account here, and may give the address up instead.
     pub(crate) fn extend_lock(&mut self, user: &str, account: AccountId) {
-        if !self.has(Feature::People) {
-            return self.extend_lock_at_level_4(user, account);
+        if !self.entry.has(Feature::People) {
+            return self.people_handler().extend_lock_at_level_4(user, account);
         }
         let Some(lock) = self.management.locks.of_address(user).next().cloned() else { return };
         if !lock.connector_id.is_empty() {
             return self.yield_address_to(AccountRef::of_id(&account), user);
         }
 
-        let stored_account = self.stored_account(AccountRef::of_id(&account));
+        let stored_account = self.accounts().stored_account(AccountRef::of_id(&account));
         let is_connector_new_to_lock =
             lock.accounts.iter().all(|locked| locked.connector_id != account.connector_id);
 
         let accounts = match stored_account {
             Some(stored_account) if is_connector_new_to_lock => {
-                self.linked_accounts(vec![stored_account])
+                self.accounts().linked_accounts(vec![stored_account])
             }
             None if lock.accounts.is_empty() => vec![account],
             Some(_) | None => return,
         };
-        let person = self.user_with(accounts, []);
-        self.enforce_lock(lock, person);
+        let person = self.people().user_with(accounts, []);
+        self.people_handler().enforce_lock(lock, person);
     }
 }

@@ -33,7 +33,13 @@ use imbl::OrdMap;
 use muster_log::{DirectoryStatus, PendingRemoval};
 
 use self::scim::ScimTable;
-use crate::State;
+use crate::audit::AuditLog;
+use crate::auth::AuthState;
+use crate::events::EventLog;
+use crate::identity::{Accounts, IdentityState};
+use crate::level::AppliedEntry;
+use crate::management::Management;
+use crate::people::{People, PeopleHandler};
 
 /// What is known of the directory of one connector.
 #[derive(Clone, Debug, Default)]
@@ -65,22 +71,86 @@ impl Directories {
     }
 }
 
-impl State {
-    pub fn directory(&self, connector: &str) -> Option<&Directory> {
-        self.identity.directories.by_connector.get(connector)
+impl<'a> DirectoryView<'a> {
+    pub fn directory(self, connector: &str) -> Option<&'a Directory> {
+        self.directories.by_connector.get(connector)
     }
 
     /// The default if the connector's directory has never been followed.
-    pub fn directory_status(&self, connector: &str) -> DirectoryStatus {
+    pub fn directory_status(self, connector: &str) -> DirectoryStatus {
         self.directory(connector).map(|directory| directory.status.clone()).unwrap_or_default()
     }
+}
 
+impl DirectoryHandler<'_> {
     pub(crate) fn forget_directories_of_deleted_connectors(&mut self) {
-        let directories = &mut self.identity.directories.by_connector;
+        let directories = &mut self.directories.by_connector;
         for id in directories.clone().keys() {
             if self.identity.connectors.get(id).is_none() {
                 directories.remove(id);
             }
+        }
+    }
+}
+
+/// Compares accounts with what their directories say.
+#[derive(Clone, Copy)]
+pub struct DirectoryView<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) auth: &'a AuthState,
+    pub(crate) identity: &'a IdentityState,
+    pub(crate) management: &'a Management,
+    pub(crate) directories: &'a Directories,
+}
+
+impl<'a> DirectoryView<'a> {
+    pub(crate) fn accounts(self) -> Accounts<'a> {
+        Accounts { entry: self.entry, identity: self.identity }
+    }
+}
+
+/// Makes the access of accounts follow their directories.
+pub(crate) struct DirectoryHandler<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) auth: &'a mut AuthState,
+    pub(crate) audit: &'a mut AuditLog,
+    pub(crate) events: &'a mut EventLog,
+    pub(crate) identity: &'a mut IdentityState,
+    pub(crate) management: &'a mut Management,
+    pub(crate) directories: &'a mut Directories,
+}
+
+impl DirectoryHandler<'_> {
+    pub(crate) fn accounts(&self) -> Accounts<'_> {
+        Accounts { entry: self.entry, identity: self.identity }
+    }
+
+    pub(crate) fn people(&self) -> People<'_> {
+        People {
+            entry: self.entry,
+            auth: self.auth,
+            identity: self.identity,
+            management: self.management,
+        }
+    }
+
+    pub(crate) fn people_handler(&mut self) -> PeopleHandler<'_> {
+        PeopleHandler {
+            entry: self.entry,
+            auth: self.auth,
+            events: self.events,
+            identity: self.identity,
+            management: self.management,
+        }
+    }
+
+    pub(crate) fn directory_view(&self) -> DirectoryView<'_> {
+        DirectoryView {
+            entry: self.entry,
+            auth: self.auth,
+            identity: self.identity,
+            management: self.management,
+            directories: self.directories,
         }
     }
 }

@@ -5,6 +5,7 @@ use muster_log::{
 };
 use muster_text::escape::escape;
 
+use super::DirectoryHandler;
 use super::brake::{kept_reasons, waiting_reasons};
 use super::findings::{ends_access, is_absent, reason};
 use super::locks::connector_principal;
@@ -43,13 +44,13 @@ impl ReplicatedCommand for RemoveAccess {
         let held: Reasons = self.held.iter().map(Reason::from_message).collect();
         for user_id in &self.user_ids {
             let key = AccountRef { connector: &self.connector_id, user_id };
-            let Some(removal) = state.pending_removal(key) else { continue };
+            let Some(removal) = state.directory_view().pending_removal(key) else { continue };
             // A removal that has changed since the leader's review has not passed the brake.
             if removal.index > self.reviewed_index {
                 continue;
             }
 
-            let finding = state.pending_finding(key);
+            let finding = state.directory_view().pending_finding(key);
             let kept = kept_reasons(removal, &finding, &held);
             let due = part_of(&finding, &(&Reason::all_of(&finding) - &kept));
             let past_removal = PastRemoval {
@@ -59,7 +60,7 @@ impl ReplicatedCommand for RemoveAccess {
             }
             .with_removed(state.time);
 
-            let pending = &mut state.identity.directories.of_mut(key.connector).pending;
+            let pending = &mut state.directories.of_mut(key.connector).pending;
             if kept.is_empty() {
                 pending.remove(user_id);
             } else if let Some(removal) = pending.get_mut(user_id) {
@@ -67,14 +68,14 @@ impl ReplicatedCommand for RemoveAccess {
                 removal.approved.clear();
             }
             if ends_access(&due) {
-                state.carry_out_removal(key, &due, past_removal);
+                state.directory_handler().carry_out_removal(key, &due, past_removal);
             }
         }
         Ok(DONE)
     }
 }
 
-impl State {
+impl DirectoryHandler<'_> {
     /// Takes the groups in the finding from the account, and locks the account if its user is
     /// absent.
     fn carry_out_removal(
@@ -83,7 +84,7 @@ impl State {
         finding: &Finding,
         past_removal: PastRemoval,
     ) {
-        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        let Some(mut account) = self.accounts().stored_account(key).cloned() else { return };
         account.last_removal = Some(past_removal);
         self.identity.sign_ins.accounts.set(account.clone());
 
@@ -99,16 +100,16 @@ impl State {
 
     /// To a cluster, a person has one list of groups, whichever connector has given it.
     fn take_groups_of_person(&mut self, account: Account, groups: &[String]) {
-        if !self.has(Feature::DirectoryCoverage) {
+        if !self.entry.has(Feature::DirectoryCoverage) {
             return self.take_groups_at_level_5(account, groups);
         }
-        for id in self.linked_accounts(vec![&account]) {
+        for id in self.accounts().linked_accounts(vec![&account]) {
             self.take_groups(AccountRef::of_id(&id), groups);
         }
     }
 
     fn take_groups(&mut self, key: AccountRef<'_>, groups: &[String]) {
-        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        let Some(mut account) = self.accounts().stored_account(key).cloned() else { return };
         let had_any = account.groups.iter().any(|group| groups.contains(group));
         if !had_any {
             return;
@@ -122,27 +123,27 @@ impl State {
 
         self.keep_lost_groups(key, LogTime::NEVER);
         // If the group returns, the next login must ask the identity provider for it.
-        self.expire_sessions_of(&account);
-        account.set_groups_removed(self.time);
+        self.people_handler().expire_sessions_of(&account);
+        account.set_groups_removed(self.entry.time);
 
         // Sessions and refresh tokens with older claims then take the groups of the account.
-        account.set_claimed(self.time);
+        account.set_claimed(self.entry.time);
         self.identity.sign_ins.accounts.set(account);
         let revision = self.management.revision();
-        self.derive_groups(key, &groups.iter().cloned().collect());
-        self.mark_as_removals(revision);
+        self.people_handler().derive_groups(key, &groups.iter().cloned().collect());
+        self.people_handler().mark_as_removals(revision);
     }
 
     /// Runs when the directory has the user of an account. A removed user can then sign in again,
     /// unless an administrator has locked them or another directory has removed them.
     pub(super) fn readmit(&mut self, key: AccountRef<'_>) {
-        if let Some(account) = self.stored_account(key)
+        if let Some(account) = self.accounts().stored_account(key)
             && is_absent(account)
         {
             let mut account = account.clone();
             account.last_removal = None;
-            if self.has(Feature::DirectoryCoverage) {
-                account.set_gained(self.time);
+            if self.entry.has(Feature::DirectoryCoverage) {
+                account.set_gained(self.entry.time);
                 account.gained_at_server.clear();
             }
             self.note_repair(key.connector);
@@ -153,7 +154,7 @@ impl State {
     }
 
     fn audit_account(&mut self, key: AccountRef<'_>, action: &str, change: &str) {
-        let address = self.stored_account(key).and_then(current_address);
+        let address = self.accounts().stored_account(key).and_then(current_address);
         let user = address.map_or_else(|| key.name(), |address| address.email.clone());
         let resource = format!("{}: {change}", UserName::of_address(&user).principal());
 
@@ -164,6 +165,6 @@ impl State {
             count: 1,
             ..AuditRecord::default()
         };
-        self.audit.record_success(self.entry(), record, RecordPolicy::Always);
+        self.audit.record_success(self.entry, record, RecordPolicy::Always);
     }
 }

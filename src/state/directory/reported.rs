@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_types::v1::AccessFacts;
 
-use crate::State;
+use super::DirectoryView;
 use crate::auth::principal::GROUP_PREFIX;
 use crate::auth::user_name::UserName;
 
@@ -54,9 +54,9 @@ impl Reported {
     }
 }
 
-impl State {
+impl<'a> DirectoryView<'a> {
     /// The groups that have a role at Muster, in a policy or in a cluster.
-    pub(super) fn groups_with_roles<'a>(&'a self, reported: &'a Reported) -> BTreeSet<&'a str> {
+    pub(super) fn groups_with_roles(self, reported: &'a Reported) -> BTreeSet<&'a str> {
         let policies = self.management.policies().iter();
         let in_policies = policies.flat_map(|it| &it.definition.principals).map(String::as_str);
         let bindings = self.auth.bindings().iter().flat_map(|(_, binding)| binding.keys());

@@ -7,24 +7,27 @@
 use muster_log::Account;
 
 use super::findings::is_absent;
+use super::{DirectoryHandler, DirectoryView};
+use crate::LogTime;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
-use crate::{LogTime, State};
 
 /// The user ID of a reported account. A directory finds no entry with it, and so searches by the address.
 pub fn reported_id(address: &str) -> String {
     format!("reported/{address}")
 }
 
-impl State {
+impl<'a> DirectoryView<'a> {
     /// The names of the directories' locks that have no other evidence than an address.
-    pub fn locks_by_address_only(&self) -> Vec<&str> {
+    pub fn locks_by_address_only(self) -> Vec<&'a str> {
         let mut names = Vec::new();
         for lock in self.management.locks().iter_after("") {
-            let mut accounts =
-                lock.accounts.iter().map(|id| self.stored_account(AccountRef::of_id(id)));
+            let mut accounts = lock
+                .accounts
+                .iter()
+                .map(|id| self.accounts().stored_account(AccountRef::of_id(id)));
             let is_reported =
                 accounts.any(|it| it.is_some_and(|it| it.is_reported && is_absent(it)));
             if is_reported && !lock.is_unlocked && !lock.connector_id.is_empty() {
@@ -33,11 +36,13 @@ impl State {
         }
         names
     }
+}
 
+impl DirectoryHandler<'_> {
     /// Stores an account that has lost groups. Its other groups come from unreliable reports, so
     /// the clusters do not get them.
     pub(super) fn take_groups_of_reported(&mut self, account: Account) {
-        if !self.has(Feature::ExactIdentities) {
+        if !self.entry.has(Feature::ExactIdentities) {
             return self.take_groups_of_reported_at_level_6(account);
         }
         self.identity.sign_ins.accounts.set(account);
@@ -45,7 +50,7 @@ impl State {
 
     /// Takes back the groups that level 6 has sent to the clusters for a user without a login.
     fn withdraw_reported_groups(&mut self, account: &Account) {
-        if !self.has(Feature::ExactIdentities) {
+        if !self.entry.has(Feature::ExactIdentities) {
             return;
         }
 
@@ -55,7 +60,7 @@ impl State {
             if records.iter().all(|it| it.seen() == LogTime::NEVER)
                 && records.iter().any(|it| !it.groups.is_empty())
             {
-                self.publish_cluster_groups(user.principal(), &[]);
+                self.people_handler().publish_cluster_groups(user.principal(), &[]);
             }
         }
     }
@@ -64,16 +69,16 @@ impl State {
     pub(crate) fn replace_reported_account(&mut self, connector: &str, address: &str) {
         let user_id = reported_id(address);
         let key = AccountRef { connector, user_id: &user_id };
-        if self.stored_account(key).is_some_and(|it| it.is_reported && !is_absent(it)) {
+        if self.accounts().stored_account(key).is_some_and(|it| it.is_reported && !is_absent(it)) {
             self.forget_reported_account(key);
         }
     }
 
     pub(super) fn forget_reported_account(&mut self, key: AccountRef<'_>) {
-        if let Some(account) = self.stored_account(key).cloned() {
+        if let Some(account) = self.accounts().stored_account(key).cloned() {
             self.withdraw_reported_groups(&account);
         }
-        self.delete_account(key);
-        self.identity.directories.of_mut(key.connector).pending.remove(key.user_id);
+        self.people_handler().delete_account(key);
+        self.directories.of_mut(key.connector).pending.remove(key.user_id);
     }
 }

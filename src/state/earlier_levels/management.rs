@@ -2,8 +2,8 @@
 
 use muster_log::ClusterObservation;
 
-use crate::State;
 use crate::level::{AppliedEntry, Feature};
+use crate::management::AgentHandler;
 
 /// Clears the fields that replicas of the group's level do not know.
 pub(crate) fn observation_at_level_5(
@@ -25,10 +25,10 @@ pub(crate) fn observation_at_level_5(
     record
 }
 
-impl State {
+impl AgentHandler<'_> {
     pub(crate) fn note_lost_id_tokens_at_level_4(&mut self) {
-        if self.has(Feature::Accounts) {
-            self.identity.keys.note_unrecorded_tokens(self.time);
+        if self.entry.has(Feature::Accounts) {
+            self.identity.keys.note_unrecorded_tokens(self.entry.time);
         }
     }
 }

@@ -7,16 +7,17 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::grants::grant_id_of;
 use crate::level::Feature;
 use crate::people::end_access::Scope;
+use crate::provider::LoginHandler;
 use crate::provider::claims::ClaimsSource;
 use crate::{State, limits};
 
-impl State {
+impl LoginHandler<'_> {
     /// Level 4 derives nothing from an account, and lower levels have none.
     pub(crate) fn reconcile_claims_at_level_4(&mut self, grant: &mut Grant, source: ClaimsSource) {
-        if !self.has(Feature::Accounts) || grant.person.is_none() {
+        if !self.entry.has(Feature::Accounts) || grant.person.is_none() {
             return;
         }
-        let mut account = self.account_or_new(AccountRef::of_grant(grant));
+        let mut account = self.accounts().account_or_new(AccountRef::of_grant(grant));
         self.merge_claims(grant, source, &mut account);
         self.identity.sign_ins.accounts.set(account);
     }
@@ -29,23 +30,23 @@ impl State {
 
     /// Ends all orphans in one entry, and leaves codes and expired sessions to their expiry.
     pub(crate) fn end_orphans_at_level_5(&mut self) {
-        if !self.has(Feature::SignInRecords) {
+        if !self.entry.has(Feature::SignInRecords) {
             return;
         }
-        if !self.has(Feature::Accounts) {
-            return self.identity.delete_logins_without_client_or_connector(self.time);
+        if !self.entry.has(Feature::Accounts) {
+            return self.identity.delete_logins_without_client_or_connector(self.entry.time);
         }
 
-        self.forget_directories_of_deleted_connectors();
+        self.directory_handler().forget_directories_of_deleted_connectors();
         let orphans = self.identity.orphans(usize::MAX);
         for id in &orphans.sessions {
-            self.end_access(Scope::Browser(id));
+            self.people_handler().end_access(Scope::Browser(id));
         }
         for id in &orphans.families {
-            self.identity.revoke_grant(id, self.time);
+            self.identity.revoke_grant(id, self.entry.time);
         }
         for digest in &orphans.codes {
-            self.identity.revoke_grant(&grant_id_of(digest), self.time);
+            self.identity.revoke_grant(&grant_id_of(digest), self.entry.time);
         }
     }
 }
@@ -68,7 +69,7 @@ pub(crate) fn repeated_client_at_level_2(
 /// A deleted client is no longer linked to its cluster.
 pub(crate) fn finish_client_deletion_at_level_3(state: &mut State, id: &str) -> reply::Kind {
     state.management.clusters.unlink(id);
-    state.end_orphans_at_level_5();
+    state.login_handler().end_orphans_at_level_5();
     DONE
 }
 

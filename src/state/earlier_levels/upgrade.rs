@@ -1,5 +1,6 @@
 //! The steps that run when the feature level rises.
 
+use super::monitoring::level2::{Disruptions, EventWindows};
 use crate::identity::IdentityState;
 use crate::identity::keys::SigningKeys;
 use crate::level::{AppliedEntry, Feature};
@@ -16,7 +17,8 @@ impl State {
 
         // These steps follow the rules of the previous level.
         if gains(Feature::Incidents) {
-            self.fleet.monitoring.end_level_2();
+            self.monitoring.level2.disruptions = Disruptions::default();
+            self.events.level2 = EventWindows::default();
         }
         // A new group passes all levels in its first second, in which its key has signed nothing.
         let is_new = after.has(Feature::ClusterKeys) && self.identity.has_unused_key(self.time);
@@ -28,21 +30,20 @@ impl State {
         }
         if gains(Feature::People) {
             self.complete_accounts();
-            self.complete_locks();
+            self.people_handler().complete_locks();
         }
         if gains(Feature::IndependentSilences) {
-            self.fleet.list_silences_of_level_8(self.time);
+            self.monitor().list_silences_of_level_8(before.time);
         }
 
         self.level = after.level;
-        self.fleet.monitoring.level = after.level;
 
         if gains(Feature::YearOfHistory) {
             self.audit.start_keeping_changes(after);
-            self.fleet.monitoring.start_own_timeline();
+            self.monitor().start_own_timeline();
         }
         if gains(Feature::Timelines) {
-            self.fleet.add_alarms_to_open_incidents(self.time);
+            self.monitor().add_alarms_to_open_incidents(after.time);
         }
     }
 
@@ -53,8 +54,8 @@ impl State {
         for row in self.management.clusters.clone().iter() {
             self.management.clusters.modify(&row.id, |row| row.set_pachd_seen(self.time));
             if row.report.is_some() {
-                let period = self.report_period().max(GRACE_DEFAULT);
-                let protection = self.fresh_protection().with_period(period);
+                let period = self.agents().report_period().max(GRACE_DEFAULT);
+                let protection = self.agents().fresh_protection().with_period(period);
                 self.fleet.set_protection(&row.id, protection);
             }
         }

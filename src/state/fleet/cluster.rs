@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_log::{AddCluster, Beat};
+use muster_types::component::LOCKED_OUT;
 use muster_types::v1::ProbeOutcome;
 
 use super::OtherSecrets;
@@ -12,7 +13,6 @@ use super::health::counts::CountedBy;
 use super::health::record::ClusterHealth;
 use super::health::status::Status;
 use super::texts::{PackedTexts, Texts};
-use crate::monitoring::sentences::LOCKED_OUT;
 use crate::secret::Digest;
 use crate::selector::{self, Selector};
 use crate::time::LogTime;

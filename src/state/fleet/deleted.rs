@@ -11,7 +11,7 @@ use muster_log::{self as log, DeletedAttributesRecords};
 use super::attributes::Attributes;
 use super::health::record::ClusterHealth;
 use super::{Cluster, Fleet};
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::limits;
 use crate::secret::Digest;
 use crate::snapshot::RecordChunks;
@@ -86,7 +86,7 @@ impl DeletedClusters {
 pub(crate) type DeletedAttributes = OrdMap<Arc<str>, (LogTime, Arc<Attributes>)>;
 
 impl Fleet {
-    pub(crate) fn monitoring_records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn deleted_attributes_records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let deleted = self.deleted_attributes.iter().map(|(id, (deleted, attributes))| {
             log::DeletedAttributes {
                 id: id.as_ref().to_owned(),
@@ -94,9 +94,8 @@ impl Fleet {
                 attributes: Some(attributes.to_proto()),
             }
         });
-        let deleted = RecordChunks::of(deleted)
-            .map(|clusters| Kind::DeletedAttributes(DeletedAttributesRecords { clusters }));
-        self.monitoring.records().chain(deleted)
+        RecordChunks::of(deleted)
+            .map(|clusters| Kind::DeletedAttributes(DeletedAttributesRecords { clusters }))
     }
 
     pub(crate) fn load_deleted_attributes(&mut self, records: DeletedAttributesRecords) {
@@ -110,11 +109,12 @@ impl Fleet {
     pub(crate) fn keep_history<'a>(
         &mut self,
         clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
-        now: LogTime,
+        entry: AppliedEntry,
     ) {
-        if !self.monitoring.has(Feature::YearOfHistory) {
+        if !entry.has(Feature::YearOfHistory) {
             return;
         }
+        let now = entry.time;
         // Deleting a very large fleet must not copy all of it.
         let mut clusters = clusters.into_iter();
         for (id, cluster) in clusters.by_ref().take(limits::DELETED_CLUSTERS_MAX) {

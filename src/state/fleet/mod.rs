@@ -13,16 +13,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_log::{FleetEvent, FleetEventKind, Protection, Rejection, RejectionKind};
+use muster_log::{Protection, Rejection, RejectionKind};
 
 use self::deleted::DeletedAttributes;
 use self::health::changes::ChangeLog;
 use self::health::counts::{ClusterCounts, CountedBy};
 use self::health::transitions::Transitions;
 use crate::enterprise::Enterprise;
-use crate::events::cluster_event;
-use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
@@ -34,7 +31,7 @@ pub(super) use texts::Texts;
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
     pub(crate) clusters: OrdMap<Arc<str>, Arc<Cluster>>,
-    pub(super) monitoring: Monitoring,
+
     pub(super) counts: ClusterCounts,
     pub(crate) changes: ChangeLog,
     transitions: Transitions,
@@ -84,10 +81,6 @@ impl Fleet {
         self.clusters.get_max().map(|(id, _)| id.as_ref())
     }
 
-    pub fn monitoring(&self) -> &Monitoring {
-        &self.monitoring
-    }
-
     pub fn deleted(&self) -> &DeletedClusters {
         &self.deleted
     }
@@ -105,16 +98,14 @@ impl Fleet {
         &self.transitions
     }
 
-    /// Starts a log entry, or continues after loading the state at `index`.
-    pub(super) fn start_entry(&mut self, index: u64, time: LogTime) {
+    pub(super) fn start_entry(&mut self, index: u64) {
         self.changes.start_entry(index);
-        self.monitoring.start_entry(index, time);
     }
 
-    pub(super) fn start_after(&mut self, index: u64, time: LogTime) {
+    /// Continues after loading the state at `index`.
+    pub(super) fn start_after(&mut self, index: u64) {
         self.changes.start_after(index);
         self.transitions.start_after(index);
-        self.monitoring.start_entry(index, time);
     }
 
     /// The evaluation of any cluster may have changed.
@@ -133,13 +124,13 @@ impl Fleet {
         self.clusters.insert(id, Arc::new(cluster));
     }
 
-    /// Whether the counts agree with the clusters, and the numbers of events are correct.
+    /// Whether the counts agree with the clusters.
     pub(super) fn is_consistent(&self) -> bool {
         let mut counts = ClusterCounts::default();
         for (id, cluster) in &self.clusters {
             counts.add(id, cluster.counted_by());
         }
-        counts == self.counts && self.monitoring.events().is_consistent()
+        counts == self.counts
     }
 
     /// Changes a cluster, if it exists.
@@ -186,18 +177,6 @@ impl Fleet {
         if let Some(after) = after {
             self.counts.add(id, after);
         }
-    }
-
-    pub(super) fn record_update(&mut self, id: &str, principal: &str, change: &str) {
-        let Some(cluster) = self.get(id) else { return };
-        let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
-        let principal = principal.to_owned();
-        let reason = if self.monitoring.has(Feature::AttributedAudit) {
-            change.to_owned()
-        } else {
-            String::new()
-        };
-        self.monitoring.record_event(FleetEvent { principal, reason, ..event });
     }
 
     /// Whether the ID and the secret are valid at `now`.

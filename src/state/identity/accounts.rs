@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use muster_log::{Account, AccountId, BrowserSession, Grant, Person, Rejection};
 use prost::Message as _;
 
+use super::Accounts;
 use super::addresses::current_address;
 use super::connector_type::ConnectorType;
 use super::grants::grant_invalid;
@@ -20,7 +21,7 @@ use super::table::Row;
 use crate::auth::user_name::UserName;
 use crate::earlier_levels::provider::is_saml_at_level_3;
 use crate::level::Feature;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
 impl Row for Account {
     const MAX: usize = limits::ACCOUNTS_MAX;
@@ -91,13 +92,13 @@ impl<'a> AccountRef<'a> {
     }
 }
 
-impl State {
-    pub fn stored_account(&self, key: AccountRef<'_>) -> Option<&Account> {
-        self.identity.sign_ins.accounts.get(&key.text(), self.time)
+impl<'a> Accounts<'a> {
+    pub fn stored_account(self, key: AccountRef<'_>) -> Option<&'a Account> {
+        self.identity.sign_ins.accounts.get(&key.text(), self.entry.time)
     }
 
     /// The accounts that have had this address, even unverified or before its next owner.
-    pub(crate) fn accounts_that_used(&self, user: &UserName) -> Vec<&Account> {
+    pub(crate) fn accounts_that_used(self, user: &UserName) -> Vec<&'a Account> {
         let mut accounts = self.accounts_named(user.address());
         accounts.retain(|account| account.addresses.iter().any(|it| user.has_address(&it.email)));
         accounts
@@ -105,19 +106,19 @@ impl State {
 
     /// A copy of the stored account, or a new account, with its expiry counted from now. The caller
     /// must store the result to change anything.
-    pub(crate) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
+    pub(crate) fn account_or_new(self, key: AccountRef<'_>) -> Account {
         let id = key.text();
-        let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
-        let ends = self.time + limits::ACCOUNT_RETENTION;
+        let known = self.identity.sign_ins.accounts.get(&id, self.entry.time).cloned();
+        let ends = self.entry.time + limits::ACCOUNT_RETENTION;
         let account = Account { id, key: Some(key.to_id()), ..known.unwrap_or_default() };
         account.with_ends(ends)
     }
 
-    pub(crate) fn is_saml(&self, grant: &Grant) -> bool {
+    pub(crate) fn is_saml(self, grant: &Grant) -> bool {
         let Some(connector) = self.identity.connectors.get(&grant.connector_id) else {
             return false;
         };
-        if !self.has(Feature::Accounts) {
+        if !self.entry.has(Feature::Accounts) {
             return is_saml_at_level_3(connector);
         }
         ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Saml)
@@ -125,26 +126,26 @@ impl State {
 
     /// Whether a refresh of this grant asks the provider, instead of repeating the stored claims.
     /// To ask, the connector needs the data that it has saved at the login, in `memory_sealed`.
-    pub fn refresh_asks_provider(&self, grant: &Grant) -> bool {
+    pub fn refresh_asks_provider(self, grant: &Grant) -> bool {
         let has_connector_data =
             grant.person.as_ref().is_some_and(|person| !person.memory_sealed.is_empty());
         has_connector_data && !self.is_saml(grant)
     }
 
     /// Whether the last answer of the identity provider about this account was a refusal.
-    pub fn is_refused(&self, account: AccountRef<'_>) -> bool {
+    pub fn is_refused(self, account: AccountRef<'_>) -> bool {
         self.stored_account(account).is_some_and(|account| account.is_refused)
     }
 
     /// The groups that the identity provider last gave an account, if that is known.
-    pub fn newest_groups(&self, account: AccountRef<'_>) -> Option<&[String]> {
+    pub fn newest_groups(self, account: AccountRef<'_>) -> Option<&'a [String]> {
         let account = self.stored_account(account)?;
         (account.claimed().is_some()).then_some(&account.groups)
     }
 
     /// Rejects the stored claims of a grant if the account has been refused since, or if its
     /// address has changed.
-    pub(crate) fn check_stored_claims(&self, grant: &Grant) -> Result<(), Rejection> {
+    pub(crate) fn check_stored_claims(self, grant: &Grant) -> Result<(), Rejection> {
         let account = self.account_or_new(AccountRef::of_grant(grant));
         let newest = current_address(&account);
         let has_changed = newest.zip(grant.person.as_ref()).is_some_and(|(newest, person)| {
@@ -179,9 +180,9 @@ impl User {
     }
 }
 
-impl State {
+impl<'a> Accounts<'a> {
     /// The accounts of a connector, ordered by their user IDs.
-    pub fn accounts_at<'a>(&'a self, connector: &'a str) -> impl Iterator<Item = &'a Account> {
+    pub fn accounts_at(self, connector: &'a str) -> impl Iterator<Item = &'a Account> {
         let prefix = AccountRef { connector, user_id: "" }.text();
         self.identity.sign_ins.accounts.with_id_prefix(prefix)
     }

@@ -10,9 +10,10 @@
 
 use muster_log::{Account, AccountAddress};
 
+use super::Accounts;
 use super::accounts::AccountRef;
 use crate::auth::user_name::UserName;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
 /// The address of the last login, or the one that the directory has given the user since.
 pub fn current_address(account: &Account) -> Option<&AccountAddress> {
@@ -91,9 +92,9 @@ impl Holder<'_> {
     }
 }
 
-impl State {
+impl<'a> Accounts<'a> {
     /// The holders of all spellings of an address.
-    pub(crate) fn holders_of(&self, email: &str) -> Vec<Holder<'_>> {
+    pub(crate) fn holders_of(self, email: &str) -> Vec<Holder<'a>> {
         let mut holders = Vec::new();
         for account in self.accounts_named(email) {
             let spellings =
@@ -104,7 +105,7 @@ impl State {
     }
 
     /// The accounts that have or had this address, ID or other name.
-    pub(crate) fn accounts_named(&self, name: &str) -> Vec<&Account> {
+    pub(crate) fn accounts_named(self, name: &str) -> Vec<&'a Account> {
         self.identity.sign_ins.accounts.named(&UserName::folded(name))
     }
 }

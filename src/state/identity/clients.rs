@@ -80,6 +80,30 @@ impl OidcClients {
         Ok(next)
     }
 
+    /// Changes the fields that are present in the command.
+    pub(crate) fn update(&mut self, command: &UpdateClient, now: LogTime) -> Result<(), Rejection> {
+        let mut client = require(self, &command.id)?.clone();
+
+        if !command.name.is_empty() {
+            client.name.clone_from(&command.name);
+        }
+        if let Some(uris) = &command.redirect_uris {
+            client.redirect_uris.clone_from(&uris.texts);
+        }
+        if let Some(peers) = &command.trusted_peers {
+            client.trusted_peers.clone_from(&peers.texts);
+        }
+        if let Some(settings) = &command.settings {
+            let is_default = *settings == ClientSettings::default();
+            client.settings = if is_default { None } else { Some(settings.clone()) };
+        }
+        update_secrets(command, &mut client, now);
+        check(&client)?;
+
+        self.set(client);
+        Ok(())
+    }
+
     pub(crate) fn set(&mut self, client: OidcClient) {
         let id: Arc<str> = Arc::from(client.id.as_str());
         if is_public(&client) {
@@ -167,26 +191,8 @@ impl ReplicatedCommand for UpdateClient {
         if self.settings.is_some() || self.previous_secret_seconds.is_some() {
             state.require(Feature::SignInRecords)?;
         }
-        let clients = &mut state.identity.clients;
-        let mut client = require(clients, &self.id)?.clone();
 
-        if !self.name.is_empty() {
-            client.name.clone_from(&self.name);
-        }
-        if let Some(uris) = &self.redirect_uris {
-            client.redirect_uris.clone_from(&uris.texts);
-        }
-        if let Some(peers) = &self.trusted_peers {
-            client.trusted_peers.clone_from(&peers.texts);
-        }
-        if let Some(settings) = &self.settings {
-            let is_default = *settings == ClientSettings::default();
-            client.settings = if is_default { None } else { Some(settings.clone()) };
-        }
-        update_secrets(self, &mut client, state.time);
-        check(&client)?;
-
-        clients.set(client);
+        state.identity.clients.update(self, state.time)?;
         Ok(DONE)
     }
 }

@@ -5,19 +5,20 @@ use std::collections::BTreeSet;
 
 use muster_log::{Account, AccountId};
 
+use super::Accounts;
 use super::accounts::{AccountRef, User};
 use super::addresses::held_addresses;
 use crate::auth::user_name::UserName;
-use crate::{State, limits};
+use crate::limits;
 
-impl State {
-    pub fn accounts_of(&self, user: &User) -> Vec<&Account> {
+impl<'a> Accounts<'a> {
+    pub fn accounts_of(self, user: &User) -> Vec<&'a Account> {
         user.accounts.iter().filter_map(|id| self.stored_account(AccountRef::of_id(id))).collect()
     }
 
     /// The accounts that hold an address. Anybody can claim an unverified address, so accounts with
     /// such a claim count only if the address has no holder.
-    pub(crate) fn accounts_with_address(&self, email: &str) -> Vec<&Account> {
+    pub(crate) fn accounts_with_address(self, email: &str) -> Vec<&'a Account> {
         let holders = self.holders_of(email);
         if !holders.is_empty() {
             return holders.into_iter().map(|holder| holder.account).collect();
@@ -34,7 +35,7 @@ impl State {
     }
 
     /// The accounts for a name, which is `CONNECTOR:USER_ID`, a user ID, a login name or an alias.
-    pub(crate) fn accounts_with_login_name(&self, name: &str) -> Vec<&Account> {
+    pub(crate) fn accounts_with_login_name(self, name: &str) -> Vec<&'a Account> {
         if let Some((connector, user_id)) = name.split_once(':')
             && let Some(account) = self.stored_account(AccountRef { connector, user_id })
         {
@@ -51,7 +52,7 @@ impl State {
 
     /// The given accounts, and every account that can be reached from them through shared addresses
     /// or links, up to a limit.
-    pub(crate) fn linked_accounts<'a>(&'a self, mut unvisited: Vec<&'a Account>) -> Vec<AccountId> {
+    pub(crate) fn linked_accounts(self, mut unvisited: Vec<&'a Account>) -> Vec<AccountId> {
         let mut linked = BTreeSet::new();
         while !unvisited.is_empty() && linked.len() < limits::LOCK_ACCOUNTS_MAX {
             let account = unvisited.remove(0);
@@ -63,7 +64,7 @@ impl State {
     }
 
     /// The accounts that hold an address of this account, and then the accounts with a link to it.
-    fn directly_linked_accounts<'a>(&'a self, account: &'a Account) -> Vec<&'a Account> {
+    fn directly_linked_accounts(self, account: &'a Account) -> Vec<&'a Account> {
         let holders = held_addresses(account).flat_map(|address| self.holders_of(&address.email));
         let mut accounts: Vec<&Account> = holders.map(|holder| holder.account).collect();
 

@@ -1,7 +1,6 @@
 //! What the identity provider stores: settings, connectors, OIDC clients, signing keys, accounts,
 //! authorization codes, refresh tokens and browser sessions.
 //!
-//! The commands that also concern locks, clusters or directories are in `provider`.
 
 pub mod accounts;
 pub mod addresses;
@@ -39,7 +38,7 @@ use self::keys::{KeyUse, SigningKeys};
 use self::refresh_tokens::RefreshTokens;
 use self::revoked_grants::RevokedGrants;
 use self::sign_ins::SignIns;
-use crate::directory::Directories;
+use crate::level::AppliedEntry;
 use crate::limits;
 use crate::time::LogTime;
 
@@ -55,7 +54,6 @@ pub struct IdentityState {
     pub(crate) refresh_tokens: RefreshTokens,
     pub(crate) revoked_grants: RevokedGrants,
     pub(super) sign_ins: SignIns,
-    pub(super) directories: Directories,
 }
 
 impl IdentityState {
@@ -169,9 +167,15 @@ impl IdentityState {
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
         self.sign_ins = SignIns { totp: self.sign_ins.totp.without_times(), ..SignIns::default() };
-        self.directories.forget_times();
         self.keys = SigningKeys::default();
         self.cluster_keys = SigningKeys::default();
         self.revoked_grants.delete_users_and_sessions();
     }
+}
+
+/// Finds accounts by their keys, addresses and names.
+#[derive(Clone, Copy)]
+pub struct Accounts<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) identity: &'a IdentityState,
 }

@@ -32,7 +32,6 @@ impl IdentityState {
             .map(|refreshes| Kind::Refreshes(RefreshRecords { refreshes }));
         let revocations = self.revoked_grants.records().map(Kind::EndedGrants);
         let sign_ins = self.sign_ins.records().map(Kind::SignIns);
-        let directories = self.directories.records().map(Kind::Directory);
 
         config
             .into_iter()
@@ -43,7 +42,6 @@ impl IdentityState {
             .chain(refreshes)
             .chain(revocations)
             .chain(sign_ins)
-            .chain(directories)
     }
 
     pub(crate) fn load_config(&mut self, config: IdentityConfig) {

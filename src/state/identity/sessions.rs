@@ -9,12 +9,12 @@
 
 use muster_log::{BrowserSession, Grant, LogoutNotice, Rejection};
 
-use super::IdentityState;
 use super::accounts::AccountRef;
 use super::grants::{grant_invalid, principal_of, user_of};
 use super::table::Row;
+use super::{Accounts, IdentityState};
+use crate::limits;
 use crate::time::LogTime;
-use crate::{State, limits};
 
 impl Row for BrowserSession {
     const MAX: usize = limits::SESSIONS_MAX;
@@ -144,13 +144,13 @@ impl IdentityState {
     }
 }
 
-impl State {
+impl<'a> Accounts<'a> {
     /// The ID of the newest session that has followed the session `id` in the same browser and for
     /// the same user. Returns `id` if no session has followed.
-    pub fn last_session_of_browser<'a>(&'a self, id: &'a str) -> &'a str {
+    pub fn last_session_of_browser(self, id: &'a str) -> &'a str {
         let table = &self.identity.sign_ins.sessions;
-        let owner = table.get(id, self.time).and_then(Row::owner).unwrap_or_default();
-        let sessions = table.of_owner(&owner).filter_map(|other| table.get(other, self.time));
+        let owner = table.get(id, self.entry.time).and_then(Row::owner).unwrap_or_default();
+        let sessions = table.of_owner(&owner).filter_map(|other| table.get(other, self.entry.time));
         let later = sessions.filter(|other| other.earlier_ids.iter().any(|earlier| earlier == id));
         later.max_by_key(|other| other.created()).map_or(id, |last| &last.id)
     }

@@ -10,14 +10,13 @@ use muster_log::{
 };
 use muster_types::component::Component;
 
-use super::{IncidentExt as _, UpdateExt as _};
+use super::{IncidentExt as _, IncidentHandler, UpdateExt as _};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::events::{event_id, kind_name};
 use crate::fleet::Cluster;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::names::NoteRule;
 use crate::{State, limits, rejection};
 
@@ -30,7 +29,7 @@ pub(crate) struct Start<'a> {
     pub(crate) shared_page: Option<String>,
 }
 
-impl Monitoring {
+impl IncidentHandler<'_> {
     /// Opens an incident for the problem that `event` describes, or escalates the open one. Nothing
     /// happens if the problem is known. If the severity has decreased, the open incident is closed,
     /// and a new one is opened.
@@ -45,7 +44,7 @@ impl Monitoring {
             // Whoever has acknowledged that something will expire does not know yet that it has.
             let is_expiry = [FleetEventKind::LicenseExpired, FleetEventKind::CertificateExpired]
                 .contains(&event.kind());
-            let has_new_trouble = is_expiry && self.has(Feature::ExpiryDates);
+            let has_new_trouble = is_expiry && self.entry.has(Feature::ExpiryDates);
             self.raise_again(
                 kind,
                 subject,
@@ -106,7 +105,7 @@ impl Monitoring {
         self.incidents.last_id += 1;
         let id = self.incidents.last_id;
         let mut incident = Incident { id, ..new_incident(kind, subject, event, cluster) };
-        if !self.has(Feature::Conditions) {
+        if !self.entry.has(Feature::Conditions) {
             incident.reported_labels.clear();
         }
         self.incidents.insert(incident);
@@ -150,7 +149,7 @@ impl Monitoring {
     pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
         if end.duration().is_zero() {
-            end.set_duration(self.now() - incident.opened());
+            end.set_duration(self.entry.time - incident.opened());
         }
         end.set_severity(Severity::Info);
         self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
@@ -177,7 +176,8 @@ impl Monitoring {
 
     /// Records the event, and addresses it to all receivers of the earlier updates.
     fn add_update(&mut self, id: u64, update: IncidentUpdate, event: FleetEvent) {
-        let event = self.recorded(FleetEvent { incident: id, ..event }).as_ref().clone();
+        let event =
+            self.events.append(self.entry, FleetEvent { incident: id, ..event }).as_ref().clone();
         let Some(incident) = self.incidents.get(id) else { return };
 
         let change = update.change();
@@ -209,10 +209,10 @@ impl Monitoring {
     }
 
     fn cluster_page(&mut self, event: &FleetEvent) -> String {
-        if !self.has(Feature::SeparateDeliveries) || mutant!(PageJoined) {
-            return self.incidents.page_in_burst_at_level_3(event, self.grace());
+        if !self.entry.has(Feature::SeparateDeliveries) || mutant!(PageJoined) {
+            return self.incidents.page_in_burst_at_level_3(event, self.grace);
         }
-        self.incidents.page_in_burst(event, self.grace())
+        self.incidents.page_in_burst(event, self.grace)
     }
 }
 
@@ -315,12 +315,12 @@ impl ReplicatedCommand for AcknowledgeIncidents {
         limits::check_text("note", &self.note, limits::NOTE_BYTES_MAX)?;
 
         for id in &self.ids {
-            state.fleet.monitoring.acknowledge(*id, caller.name(), &self.note);
+            state.incident_handler().acknowledge(*id, caller.name(), &self.note);
         }
         Ok(DONE)
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
-        before.fleet.monitoring.events().last() != after.fleet.monitoring.events().last()
+        before.events.last() != after.events.last()
     }
 }

@@ -30,7 +30,9 @@ use muster_log::{
 pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
 pub use self::incident::{IncidentExt, UpdateExt, silent_since};
-pub use self::progress::Recipient;
+pub use self::progress::{Recipient, addresses_of, bit_of};
+use crate::events::EventLog;
+use crate::level::AppliedEntry;
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
@@ -374,4 +376,13 @@ impl Indexing {
 /// Each bit of a set, as a mask of its own.
 fn bits(set: u64) -> impl Iterator<Item = u64> {
     (0..u64::BITS).map(|slot| 1 << slot).filter(move |bit| set & bit != 0)
+}
+
+/// Opens, escalates, acknowledges and resolves incidents.
+pub(crate) struct IncidentHandler<'a> {
+    pub(crate) entry: AppliedEntry,
+    /// The grace period of the monitoring.
+    pub(crate) grace: Duration,
+    pub(crate) events: &'a mut EventLog,
+    pub(crate) incidents: &'a mut Incidents,
 }

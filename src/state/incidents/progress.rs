@@ -17,7 +17,6 @@ use muster_log::{
 };
 
 use super::{IncidentExt as _, Incidents, UpdateExt};
-use crate::notifications::{addresses_of, bit_of};
 
 /// One recipient of e-mail, or a whole receiver.
 #[derive(Clone, Copy, Debug)]
@@ -292,4 +291,13 @@ impl Incidents {
             });
         }
     }
+}
+
+pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
+    receiver.settings.as_ref().map_or(&[], |settings| &settings.email_to)
+}
+
+/// The bit of a receiver in the updates of incidents; 0 until an incident is routed.
+pub fn bit_of(receiver: &ReceiverRecord) -> u64 {
+    receiver.slot.checked_sub(1).and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
 }

@@ -12,6 +12,7 @@ use muster_types::sync_report::ACCESS_PART_BYTES_MAX;
 use muster_types::v1::{AccessFacts, AccessRequest};
 use prost::Message as _;
 
+use super::Agents;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -100,16 +101,16 @@ impl AccessReports {
     }
 }
 
-impl State {
+impl Agents<'_> {
     /// The bytes that the report of each cluster may have. All have the same share, so that no cluster
     /// takes the room of another one.
-    fn access_share(&self) -> usize {
+    fn access_share(self) -> usize {
         let clusters = self.management.clusters.count().max(1);
         (limits::ACCESS_REPORTS_BYTES_MAX / clusters).min(limits::ACCESS_REPORT_BYTES_MAX)
     }
 
-    pub(super) fn access_request(&self, id: &str) -> Option<AccessRequest> {
-        if !self.has(Feature::AccessReports) {
+    pub(super) fn access_request(self, id: &str) -> Option<AccessRequest> {
+        if !self.entry.has(Feature::AccessReports) {
             return None;
         }
         Some(AccessRequest {
@@ -132,9 +133,9 @@ impl ReplicatedCommand for SubmitAccess {
         state.require(Feature::AccessReports)?;
         let mut part = self.part.clone().unwrap_or_default();
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
-        state.authenticate_agent(&part.cluster, &agent_secret)?;
+        state.agents().authenticate_agent(&part.cluster, &agent_secret)?;
         let row = state.management.clusters.get(&part.cluster);
-        if row.is_some_and(|row| state.has_second_agent(row, state.time)) {
+        if row.is_some_and(|row| state.agents().has_second_agent(row, state.time)) {
             return Err(invalid("report", "two agents report with the same credentials"));
         }
 
@@ -142,7 +143,11 @@ impl ReplicatedCommand for SubmitAccess {
         let Some(earlier) = state.management.access_reports.before(&part) else {
             return Err(invalid("index", "the earlier parts of this report have not arrived"));
         };
-        limits::check_size("report", earlier.bytes() + part.facts.len(), state.access_share())?;
+        limits::check_size(
+            "report",
+            earlier.bytes() + part.facts.len(),
+            state.agents().access_share(),
+        )?;
         if earlier.parts.len() >= limits::ACCESS_PARTS_MAX {
             return Err(rejection::too_many("parts of a report", limits::ACCESS_PARTS_MAX));
         }

@@ -15,13 +15,13 @@ use muster_types::sync_report::ROLE_RETURNED;
 use muster_types::v1::DriftKind;
 
 use super::conditions::{ConditionOutcome, applied_locks};
-use super::policies;
 use super::reports::stored_form;
+use super::{Agents, policies};
+use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::time::DurationExt as _;
-use crate::{LogTime, State};
 
 /// After this many grace periods without the hourly heartbeat of pachd, the agent asks pachd for
 /// one. A grace period is a minute by default, so the heartbeat is then five minutes late. The
@@ -48,7 +48,7 @@ fn require_no_problem(problem: &str) -> Check {
 }
 
 pub(super) struct Checks<'a> {
-    state: &'a State,
+    agents: Agents<'a>,
     id: &'a str,
     cluster: &'a Cluster,
     row: &'a ManagedCluster,
@@ -58,12 +58,12 @@ pub(super) struct Checks<'a> {
 
 impl<'a> Checks<'a> {
     /// Returns none unless the cluster is managed.
-    pub(super) fn new(state: &'a State, id: &'a str, now: LogTime) -> Option<Checks<'a>> {
-        let row = state.management.clusters.get(id)?;
+    pub(super) fn new(agents: Agents<'a>, id: &'a str, now: LogTime) -> Option<Checks<'a>> {
+        let row = agents.management.clusters.get(id)?;
         Some(Checks {
-            state,
+            agents,
             id,
-            cluster: state.fleet.get(id)?,
+            cluster: agents.fleet.get(id)?,
             row,
             report: row.report.as_ref()?,
             now,
@@ -149,7 +149,7 @@ impl<'a> Checks<'a> {
 
     fn deployment(&self) -> Check {
         require(
-            !self.state.has_second_agent(self.row, self.now),
+            !self.agents.has_second_agent(self.row, self.now),
             || "two agents report with its credentials, so a copy of the cluster or of its agent runs",
         )?;
 
@@ -165,7 +165,7 @@ impl<'a> Checks<'a> {
             // The state is empty if pachd needs no license.
             "" | "ACTIVE" => Ok(()),
             // The expiry of Muster's license is one incident for the whole fleet.
-            "EXPIRED" if self.state.licensing.state(self.now) == LicenseState::Expired => {
+            "EXPIRED" if self.agents.licensing.state(self.now) == LicenseState::Expired => {
                 Err(ConditionOutcome::Unknown("the license of Muster has expired"))
             }
             state => Err(ConditionOutcome::Failed(format!(
@@ -176,9 +176,9 @@ impl<'a> Checks<'a> {
 
     /// Fails while the agent has locks or policies that a restore has discarded here.
     fn restore(&self) -> Check {
-        if let Some(user) = self.state.management.orphaned_locks_in(self.report).next() {
-            let is_restored = self.state.quarantine.is_active() || self.report.has_newer_state;
-            if self.state.has(Feature::ExactIdentities) && !is_restored {
+        if let Some(user) = self.agents.management.orphaned_locks_in(self.report).next() {
+            let is_restored = self.agents.quarantine.is_active() || self.report.has_newer_state;
+            if self.agents.entry.has(Feature::ExactIdentities) && !is_restored {
                 return Err(ConditionOutcome::Failed(format!(
                     "its agent keeps locks from another Muster or from before a restore, such as that of {user}"
                 )));
@@ -200,7 +200,7 @@ impl<'a> Checks<'a> {
                 .map_or(&self.report.problem, |observation| &observation.locks_problem),
         )?;
         let has_all =
-            applied_locks(self.report) >= self.state.management.lock_revision_for(&self.row.id);
+            applied_locks(self.report) >= self.agents.management.lock_revision_for(&self.row.id);
         if has_all {
             Ok(())
         } else {
@@ -211,7 +211,7 @@ impl<'a> Checks<'a> {
     fn has_current_policies(&self) -> bool {
         let applied_version = self.report.policies;
         let current_version =
-            policies::version(self.state.management.policies.of(self.id, self.cluster));
+            policies::version(self.agents.management.policies.of(self.id, self.cluster));
         applied_version == current_version
     }
 
@@ -239,11 +239,11 @@ impl<'a> Checks<'a> {
         let observation = self.observation()?;
         // pachd still has the previous issuer URL of this server, which must not be mistaken for a
         // foreign provider. The condition `client` reports the outdated URL.
-        if self.state.issuer_change(&self.row.id).is_some() {
+        if self.agents.issuer_change(&self.row.id).is_some() {
             return Ok(());
         }
         require(
-            observation.issuer.is_empty() || self.state.uses_current_issuer(observation),
+            observation.issuer.is_empty() || self.agents.uses_current_issuer(observation),
             || {
                 let provider = if observation.has_local_issuer {
                     "its own provider"
@@ -259,7 +259,7 @@ impl<'a> Checks<'a> {
     fn login_without_observation(&self) -> Check {
         let client = self.cluster.client_id();
         if !client.is_empty() {
-            require(self.state.identity.clients.get(client).is_some(), || {
+            require(self.agents.identity.clients.get(client).is_some(), || {
                 format!("users log in with the client {client}, which Muster does not have")
             })?;
         }
@@ -268,7 +268,7 @@ impl<'a> Checks<'a> {
         // before the lock have expired.
         if self.row.clients.is_empty() {
             require(
-                !self.state.management.locks.has_lock_older_than_id_tokens(self.now),
+                !self.agents.management.locks.has_lock_older_than_id_tokens(self.now),
                 || "it may have a login of its own, and its agent of an earlier release has stopped revoking",
             )?;
         }
@@ -281,12 +281,12 @@ impl<'a> Checks<'a> {
         self.require_admin_access()?;
         let observation = self.observation()?;
         self.usable_login(observation)?;
-        if observation.issuer.is_empty() || !self.state.uses_current_issuer(observation) {
+        if observation.issuer.is_empty() || !self.agents.uses_current_issuer(observation) {
             return Ok(());
         }
 
         let id = &observation.client_id;
-        require(self.state.identity.clients.get(id).is_some(), || {
+        require(self.agents.identity.clients.get(id).is_some(), || {
             format!("its OIDC client {id} does not exist, so nobody can log in")
         })?;
         require(self.row.clients.contains(id), || {
@@ -298,7 +298,7 @@ impl<'a> Checks<'a> {
 
     /// Fails if nobody can log in, because of pachd's issuer, client secret or redirect URI.
     fn usable_login(&self, observation: &ClusterObservation) -> Check {
-        if !self.state.has(Feature::CompleteConditions) {
+        if !self.agents.entry.has(Feature::CompleteConditions) {
             return Ok(());
         }
 
@@ -308,7 +308,7 @@ impl<'a> Checks<'a> {
         if had_login && observation.issuer.is_empty() {
             return fail("pachd has lost its login");
         }
-        if let Some(change) = self.state.issuer_change(&self.row.id) {
+        if let Some(change) = self.agents.issuer_change(&self.row.id) {
             return fail(&format!("pachd has not moved to Muster's new issuer {}", change.current));
         }
         if !observation.login_problem.is_empty() {
@@ -320,8 +320,8 @@ impl<'a> Checks<'a> {
     /// How pachd's settings differ from those of its OIDC client.
     fn client_mismatch(&self, observation: &ClusterObservation) -> Option<String> {
         let id = &observation.client_id;
-        let client = self.state.identity.clients.get(id)?;
-        if !self.state.uses_current_issuer(observation) || !self.row.clients.contains(id) {
+        let client = self.agents.identity.clients.get(id)?;
+        if !self.agents.uses_current_issuer(observation) || !self.row.clients.contains(id) {
             return None;
         }
         if observation.has_wrong_client_secret {
@@ -341,8 +341,8 @@ impl<'a> Checks<'a> {
         let observation = self.observation().ok()?;
         let id = &observation.client_id;
         let uses_muster =
-            !observation.issuer.is_empty() && self.state.uses_current_issuer(observation);
-        if uses_muster && self.state.identity.clients.get(id).is_none() {
+            !observation.issuer.is_empty() && self.agents.uses_current_issuer(observation);
+        if uses_muster && self.agents.identity.clients.get(id).is_none() {
             return Some(format!("its OIDC client {id} does not exist"));
         }
         self.client_mismatch(observation)
@@ -360,7 +360,7 @@ impl<'a> Checks<'a> {
             return false;
         }
 
-        let license = self.state.licensing.record();
+        let license = self.agents.licensing.record();
         let mut expiries = license
             .into_iter()
             .flat_map(|license| [license.expires, effective_expiry(license)])
@@ -368,7 +368,7 @@ impl<'a> Checks<'a> {
         let has_same_license = expiries.any(|expiry| expiry.seconds == observation.license_expires);
 
         let absence = self.now - self.row.pachd_seen();
-        let absence_max = self.state.fleet.monitoring.grace().times(grace_periods);
+        let absence_max = self.agents.monitoring.grace().times(grace_periods);
         !has_same_license || absence > absence_max
     }
 
@@ -386,7 +386,7 @@ impl<'a> Checks<'a> {
         if needs_license && !has_license {
             return Err(NOT_READABLE);
         }
-        if has_license && self.report.license != self.state.management.counters.license_revision {
+        if has_license && self.report.license != self.agents.management.counters.license_revision {
             return Err(ConditionOutcome::Pending("pachd has not fetched the current license"));
         }
         require(
@@ -408,7 +408,7 @@ impl<'a> Checks<'a> {
         let failing_kinds = [DriftKind::Refused, DriftKind::Kept].map(i32::from);
         for drift in &self.report.drift {
             let has_returned =
-                self.state.has(Feature::ExactIdentities) && drift.detail == ROLE_RETURNED;
+                self.agents.entry.has(Feature::ExactIdentities) && drift.detail == ROLE_RETURNED;
             require(!has_returned && !failing_kinds.contains(&drift.kind), || {
                 format!(
                     "the role {} of {} differs from the policies: {}",

@@ -11,6 +11,8 @@ use imbl::OrdMap;
 use muster_log::{ManagedCluster, Rejection, SyncReport};
 use muster_pachyderm::auth_v2::Permission;
 
+use super::{AgentHandler, Management};
+use crate::auth::AuthState;
 use crate::auth::principal::Principal;
 use crate::{State, limits};
 
@@ -94,25 +96,28 @@ impl ManagedClusters {
     }
 }
 
-impl State {
-    /// Checks that the caller may delete a cluster, or replace the secret of its agent. Locks would
-    /// then no longer reach the cluster. So the role `licenseAdmin` is not enough, because
-    /// Pachyderm's Helm chart needs tokens with that role.
-    pub(crate) fn check_removal_of_agent(
-        &self,
-        caller: &Principal,
-        id: &str,
-    ) -> Result<(), Rejection> {
-        if self.management.clusters.get(id).is_none() {
-            return Ok(());
-        }
-        self.require_permissions(caller, &[Permission::ClusterModifyBindings])
-    }
-
+impl AgentHandler<'_> {
     /// Changes the row of a registered cluster, and notifies the watchers of the fleet.
     pub(crate) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
         self.management.clusters.modify(id, change);
         // The empty change only marks the cluster as changed.
         self.fleet.modify(id, |_| ());
+    }
+}
+
+impl Management {
+    /// Checks that the caller may delete a cluster, or replace the secret of its agent. Locks would
+    /// then no longer reach the cluster. So the role `licenseAdmin` is not enough, because
+    /// Pachyderm's Helm chart needs tokens with that role.
+    pub(crate) fn check_removal_of_agent(
+        &self,
+        auth: &AuthState,
+        caller: &Principal,
+        id: &str,
+    ) -> Result<(), Rejection> {
+        if self.clusters.get(id).is_none() {
+            return Ok(());
+        }
+        auth.require_if_on(caller, &[Permission::ClusterModifyBindings])
     }
 }

@@ -6,10 +6,11 @@
 
 use muster_log::{ConditionKind as Kind, SyncReport};
 
+use super::Agents;
 use super::checks::Checks;
+use crate::LogTime;
 use crate::fleet::health::conditions::{AGENT_SILENT, CONDITIONS};
 use crate::fleet::health::protection;
-use crate::{LogTime, State};
 
 /// If one of these conditions fails, neither locks nor policies count as enforced.
 const BASICS: [Kind; 5] = [Kind::Agent, Kind::Pachd, Kind::Auth, Kind::Token, Kind::Deployment];
@@ -83,9 +84,9 @@ pub(super) fn applied_locks(report: &SyncReport) -> u64 {
     report.observation.as_ref().map_or(report.locks, |observation| observation.locks)
 }
 
-impl State {
+impl Agents<'_> {
     /// The conditions of a cluster at the time `now`. Returns none unless the cluster is managed.
-    pub fn conditions(&self, id: &str, now: LogTime) -> Option<Conditions> {
+    pub fn conditions(self, id: &str, now: LogTime) -> Option<Conditions> {
         let applied_locks = applied_locks(self.management.clusters.report(id)?);
         let mut all = self.reported_conditions(id, now)?;
 
@@ -107,14 +108,14 @@ impl State {
     }
 
     /// The conditions by the content of the last report, however old that report is.
-    pub(super) fn reported_conditions(&self, id: &str, now: LogTime) -> Option<Vec<Condition>> {
+    pub(super) fn reported_conditions(self, id: &str, now: LogTime) -> Option<Vec<Condition>> {
         let checks = Checks::new(self, id, now)?;
         Some(CONDITIONS.map(|(kind, ..)| Condition { kind, outcome: checks.outcome(kind) }).into())
     }
 
     /// Why a login to a managed cluster cannot be completed, although pachd can start it. `None` also if
     /// the last report of the agent is too old to tell.
-    pub fn login_refusal(&self, id: &str, now: LogTime) -> Option<String> {
+    pub fn login_refusal(self, id: &str, now: LogTime) -> Option<String> {
         let renewal = self.fleet.get(id)?.health.protection()?;
         if renewal.is_superseded || protection::is_expired(renewal, now) {
             return None;
@@ -124,7 +125,7 @@ impl State {
 
     /// Whether the agent should ask pachd for a heartbeat, whose arrival shows that pachd still
     /// gets its license from this server.
-    pub(super) fn wants_heartbeat(&self, id: &str, now: LogTime) -> bool {
+    pub(super) fn wants_heartbeat(self, id: &str, now: LogTime) -> bool {
         Checks::new(self, id, now).is_some_and(|checks| checks.wants_heartbeat())
     }
 }

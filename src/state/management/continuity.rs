@@ -9,9 +9,10 @@ use muster_types::v1::IssuerChange;
 
 use super::reports::stored_form;
 use super::rotation::agent_name;
+use super::{AgentHandler, Agents};
+use crate::LogTime;
 use crate::level::Feature;
 use crate::time::DurationExt as _;
-use crate::{LogTime, State};
 
 /// How many reporters are stored for a cluster. More copies than this could report in turn
 /// unnoticed.
@@ -21,11 +22,11 @@ const REPORTERS_MAX: usize = 8;
 /// agent reports at least twice in that time.
 const SECOND_AGENT_PERIODS: u64 = 2;
 
-impl State {
+impl AgentHandler<'_> {
     /// Updates the reporters, the deployment ID and the issuer of a cluster from the report that
     /// its agent has just sent or renewed.
     pub(super) fn follow_cluster(&mut self, id: &str) {
-        if !self.has(Feature::LastingEnrollments) {
+        if !self.entry.has(Feature::LastingEnrollments) {
             return;
         }
 
@@ -44,7 +45,7 @@ impl State {
             return;
         }
         self.adopt_deployment(id, &observation.deployment_id);
-        if self.uses_current_issuer(&observation) {
+        if self.agents().uses_current_issuer(&observation) {
             self.note_current_issuer(id);
         }
     }
@@ -63,7 +64,7 @@ impl State {
             return;
         }
 
-        let now = self.time;
+        let now = self.entry.time;
         self.management.clusters.modify(id, |row| {
             if row.reporters.contains(reporter) {
                 row.set_second_agent_seen(now);
@@ -76,11 +77,6 @@ impl State {
         });
     }
 
-    pub(crate) fn has_second_agent(&self, row: &ManagedCluster, now: LogTime) -> bool {
-        let age_max = self.report_period().times(SECOND_AGENT_PERIODS);
-        row.second_agent_seen().is_some_and(|seen| now - seen <= age_max)
-    }
-
     /// Registers the deployment ID that the agent has observed, because Pachyderm's chart by
     /// default generates another ID at each upgrade. While two agents report, the ID may belong to
     /// a copy, and is not adopted.
@@ -90,7 +86,7 @@ impl State {
         let registered_id = stored_form(cluster.deployment_id());
         if observed_id.is_empty()
             || observed_id == registered_id
-            || self.has_second_agent(row, self.time)
+            || self.agents().has_second_agent(row, self.entry.time)
         {
             return;
         }
@@ -98,19 +94,13 @@ impl State {
         // The empty texts leave both addresses of the cluster unchanged.
         self.fleet.modify(id, |cluster| cluster.set_addresses("", "", observed_id));
         let change = format!("has the new deployment ID {observed_id}");
-        self.fleet.record_update(id, &agent_name(id), &change);
-    }
-
-    /// Whether the cluster logs users in at the issuer that this server has now.
-    pub(super) fn uses_current_issuer(&self, observation: &ClusterObservation) -> bool {
-        let Some(config) = self.identity.config() else { return false };
-        !observation.has_local_issuer && stored_form(&config.issuer) == observation.issuer
+        self.events.record_update(self.entry, self.fleet, id, &agent_name(id), &change);
     }
 
     /// Records that the cluster uses this server's issuer, so that a later change can be
     /// recognized.
     pub(crate) fn note_current_issuer(&mut self, id: &str) {
-        if !self.has(Feature::LastingEnrollments) {
+        if !self.entry.has(Feature::LastingEnrollments) {
             return;
         }
 
@@ -119,10 +109,23 @@ impl State {
             self.management.clusters.modify(id, |row| row.issuer.clone_from(&config.issuer));
         }
     }
+}
+
+impl Agents<'_> {
+    pub(crate) fn has_second_agent(self, row: &ManagedCluster, now: LogTime) -> bool {
+        let age_max = self.report_period().times(SECOND_AGENT_PERIODS);
+        row.second_agent_seen().is_some_and(|seen| now - seen <= age_max)
+    }
+
+    /// Whether the cluster logs users in at the issuer that this server has now.
+    pub(super) fn uses_current_issuer(self, observation: &ClusterObservation) -> bool {
+        let Some(config) = self.identity.config() else { return false };
+        !observation.has_local_issuer && stored_form(&config.issuer) == observation.issuer
+    }
 
     /// The request to an agent to move its cluster from this server's previous issuer to the
     /// current one. Any other issuer was chosen at the cluster, so the agent must not replace it.
-    pub(super) fn issuer_change(&self, id: &str) -> Option<IssuerChange> {
+    pub(super) fn issuer_change(self, id: &str) -> Option<IssuerChange> {
         let row = self.management.clusters.get(id)?;
         let observation = row.report.as_ref()?.observation.as_ref()?;
         let current = &self.identity.config()?.issuer;

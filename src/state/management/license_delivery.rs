@@ -3,12 +3,12 @@
 
 use muster_log::{Beat, License, ManagedCluster, SyncReport};
 
-use super::Management;
+use super::{AgentHandler, Management};
+use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::level::{AppliedEntry, Feature};
-use crate::{LogTime, State};
 
-impl State {
+impl AgentHandler<'_> {
     /// Gives the license a new revision if the last command has replaced it. `before` is the
     /// license from before that command.
     pub(super) fn note_license(&mut self, before: Option<&License>) {
@@ -18,8 +18,9 @@ impl State {
         // The activation code is not compared, because its stored form also changes with the data key.
         let terms = |license: &License| (license.expires, license.grace_days, license.max_clusters);
         if terms(before) != terms(after) || before.customer != after.customer {
-            self.management.counters.license_revision = self.management.next_revision(self.time);
-            self.management.counters.set_license_changed(self.time);
+            self.management.counters.license_revision =
+                self.management.next_revision(self.entry.time);
+            self.management.counters.set_license_changed(self.entry.time);
         }
     }
 }

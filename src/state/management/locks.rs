@@ -15,10 +15,11 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use muster_log::{Rejection, RejectionKind, UserLock};
 
+use super::{AgentHandler, Management};
 use crate::auth::user_name::UserName;
+use crate::identity::IdentityState;
 use crate::identity::accounts::AccountRef;
-use crate::rejection::{self, invalid};
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
@@ -213,34 +214,29 @@ pub fn was_locked(lock: &UserLock) -> bool {
     lock.id_tokens_until() != LogTime::NEVER || lock.locked() != LogTime::NEVER
 }
 
-/// Rejects everything but a user: root, in particular, cannot be locked.
-pub fn check_user(user: &str) -> Result<(), Rejection> {
-    limits::check_text("user", user, limits::PRINCIPAL_BYTES_MAX)?;
-    match UserName::address_in(user) {
-        Some(email) if !email.is_empty() && email.trim() == email => Ok(()),
-        _ => Err(invalid("user", "it must be an e-mail address, or user:EMAIL")),
-    }
-}
-
-impl State {
+impl AgentHandler<'_> {
     /// Makes all clusters apply and confirm the active locks again after a restore. Since the
     /// backup, a user may have been unlocked and got new tokens.
     pub(crate) fn repeat_locks(&mut self) {
         self.management.repeat_sign_outs();
         for lock in self.management.locks.clone().active() {
-            let revision = self.management.next_revision(self.time);
+            let revision = self.management.next_revision(self.entry.time);
             let mut lock = UserLock { revision, ..lock.clone() };
             // Clusters may again accept ID tokens of the user.
-            lock.set_id_tokens_until(self.id_token_expiry(self.time));
+            lock.set_id_tokens_until(
+                self.management.id_token_expiry(self.identity, self.entry.time),
+            );
             lock.set_id_tokens_ended(None);
             self.management.locks.set(lock);
         }
     }
+}
 
+impl Management {
     /// The time by which all ID tokens have expired that were issued up to `issued`. This includes
     /// tokens that were issued before their lifetime was shortened.
-    pub(crate) fn id_token_expiry(&self, issued: LogTime) -> LogTime {
-        let by_settings = issued + Duration::from_secs(self.identity.id_token_seconds());
-        by_settings.max(self.management.counters.id_tokens_until())
+    pub(crate) fn id_token_expiry(&self, identity: &IdentityState, issued: LogTime) -> LogTime {
+        let by_settings = issued + Duration::from_secs(identity.id_token_seconds());
+        by_settings.max(self.counters.id_tokens_until())
     }
 }

@@ -4,9 +4,6 @@
 //!
 //! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
 //! it is unique. Log time never decreases, not even by a restore.
-//!
-//! All replicas must apply an entry alike, also during a rolling upgrade. So a branch on a
-//! [`Feature`] keeps the earlier rule until the group has that feature, see [`crate::level`].
 
 pub mod access_reports;
 mod announced_ca;
@@ -32,9 +29,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{
-    AnnouncedCa, FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection,
-};
+use muster_log::{AnnouncedCa, License, LostTime, ManagementCounters, Rejection};
 use muster_pachyderm::auth_v2::Permission;
 
 use self::access_reports::AccessReports;
@@ -44,9 +39,13 @@ use self::locks::Locks;
 use self::policies::Policies;
 use self::users::KnownUsers;
 use crate::access::AccessRule;
-use crate::auth::bindings::Resource;
-use crate::auth::principal::Principal;
-use crate::level::Feature;
+use crate::events::EventLog;
+use crate::fleet::Fleet;
+use crate::identity::{Accounts, IdentityState};
+use crate::level::{AppliedEntry, Feature};
+use crate::license::StoredLicense;
+use crate::monitoring::Monitoring;
+use crate::quarantine::Quarantine;
 use crate::{LogTime, State};
 
 /// The access rule of the commands that decide about roles in managed clusters. The caller of such
@@ -122,21 +121,19 @@ pub(super) struct WatchedSettings {
 }
 
 impl State {
-    pub fn management(&self) -> &Management {
-        &self.management
-    }
-
     pub(super) fn watched_settings(&self) -> WatchedSettings {
         WatchedSettings {
             license: self.licensing.record().cloned(),
             id_token_seconds: self.identity.config().map(|_| self.identity.id_token_seconds()),
         }
     }
+}
 
+impl AgentHandler<'_> {
     /// Runs after each command, and records a replaced license or a shortened lifetime of ID
     /// tokens.
     pub(super) fn note_changed_settings(&mut self, before: &WatchedSettings) {
-        if !self.has(Feature::CentralManagement) {
+        if !self.entry.has(Feature::CentralManagement) {
             return;
         }
         self.note_license(before.license.as_deref());
@@ -146,36 +143,10 @@ impl State {
         if let Some(old_seconds) = before.id_token_seconds
             && old_seconds > new_seconds
         {
-            let last_expiry = self.time + Duration::from_secs(old_seconds);
+            let last_expiry = self.entry.time + Duration::from_secs(old_seconds);
             let counters = &mut self.management.counters;
             counters.set_id_tokens_until(counters.id_tokens_until().max(last_expiry));
         }
-    }
-
-    /// Adds an event about a user or a policy to the history of the fleet.
-    pub(crate) fn record_change(
-        &mut self,
-        kind: FleetEventKind,
-        subject: &str,
-        caller: &Principal,
-    ) {
-        let subject = subject.to_owned();
-        let principal = caller.name().to_owned();
-        let event = FleetEvent { kind: kind.into(), subject, principal, ..FleetEvent::default() };
-        self.fleet.monitoring.record_event(event);
-    }
-
-    /// Checks permissions that a command needs in addition to its access rule. Every caller passes
-    /// while auth is off.
-    pub(crate) fn require_permissions(
-        &self,
-        caller: &Principal,
-        permissions: &[Permission],
-    ) -> Result<(), Rejection> {
-        if !self.auth.is_on() {
-            return Ok(());
-        }
-        self.auth.require_permissions(caller, permissions, &Resource::Cluster)
     }
 }
 
@@ -187,4 +158,48 @@ pub(crate) fn require_management(state: &State) -> Result<(), Rejection> {
 pub(crate) fn sorted_distinct<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let distinct_texts: BTreeSet<&String> = texts.into_iter().collect();
     distinct_texts.into_iter().cloned().collect()
+}
+
+/// Compares what agents report with the state, and computes what they must fetch.
+#[derive(Clone, Copy)]
+pub struct Agents<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) licensing: &'a StoredLicense,
+    pub(crate) quarantine: &'a Quarantine,
+    pub(crate) fleet: &'a Fleet,
+    pub(crate) monitoring: &'a Monitoring,
+    pub(crate) identity: &'a IdentityState,
+    pub(crate) management: &'a Management,
+}
+
+impl<'a> Agents<'a> {
+    pub(crate) fn accounts(self) -> Accounts<'a> {
+        Accounts { entry: self.entry, identity: self.identity }
+    }
+}
+
+/// Stores the reports of agents, and publishes changes to them.
+pub(crate) struct AgentHandler<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) licensing: &'a StoredLicense,
+    pub(crate) quarantine: &'a Quarantine,
+    pub(crate) fleet: &'a mut Fleet,
+    pub(crate) events: &'a mut EventLog,
+    pub(crate) monitoring: &'a Monitoring,
+    pub(crate) identity: &'a mut IdentityState,
+    pub(crate) management: &'a mut Management,
+}
+
+impl AgentHandler<'_> {
+    pub(crate) fn agents(&self) -> Agents<'_> {
+        Agents {
+            entry: self.entry,
+            licensing: self.licensing,
+            quarantine: self.quarantine,
+            fleet: self.fleet,
+            monitoring: self.monitoring,
+            identity: self.identity,
+            management: self.management,
+        }
+    }
 }

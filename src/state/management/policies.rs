@@ -13,9 +13,10 @@ use muster_types::v1;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use super::{ADMINISTRATOR, require_management, sorted_distinct};
+use super::{ADMINISTRATOR, AgentHandler, Management, require_management, sorted_distinct};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
+use crate::auth::AuthState;
 use crate::auth::bindings::{RoleSet, find_roles};
 use crate::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, Principal};
 use crate::auth::user_name::UserName;
@@ -252,31 +253,14 @@ impl Policies {
     }
 }
 
-impl State {
+impl AgentHandler<'_> {
     /// Returns whether the policy existed. The caller publishes the change.
     fn remove_policy(&mut self, name: &str, caller: &Principal) -> bool {
         let existed = self.management.policies.by_name.remove(name).is_some();
         if existed {
-            self.record_change(FleetEventKind::PolicyRemoved, name, caller);
+            self.events.record_change(self.entry, FleetEventKind::PolicyRemoved, name, caller);
         }
         existed
-    }
-
-    /// Returns whether the new attributes change the set of policies that select the cluster. Such
-    /// a change gives or removes roles, so the caller then needs the permission to change policies.
-    pub(crate) fn check_policy_selection(
-        &self,
-        caller: &Principal,
-        id: &str,
-        cluster: &Cluster,
-        new: &Attributes,
-    ) -> Result<bool, Rejection> {
-        let selection_differs =
-            self.management.policies.selection_differs(id, cluster.attributes.as_deref(), new);
-        if selection_differs {
-            self.require_permissions(caller, &[Permission::ClusterModifyBindings])?;
-        }
-        Ok(selection_differs)
     }
 }
 
@@ -337,8 +321,8 @@ impl ReplicatedCommand for SetAccessPolicy {
 
         // A file keeps its policy after the end, and applying it again must neither fail nor grant.
         if policy.has_ended(state.time) {
-            if state.remove_policy(&policy.definition.name, caller) {
-                state.publish_policies(self.keep_newer);
+            if state.agent_handler().remove_policy(&policy.definition.name, caller) {
+                state.agent_handler().publish_policies(self.keep_newer);
             }
             return Ok(DONE);
         }
@@ -354,8 +338,8 @@ impl ReplicatedCommand for SetAccessPolicy {
 
         let name = policy.definition.name.clone();
         policies.set(policy);
-        state.record_change(FleetEventKind::PolicyChanged, &name, caller);
-        state.publish_policies(self.keep_newer);
+        state.events.record_change(state.entry(), FleetEventKind::PolicyChanged, &name, caller);
+        state.agent_handler().publish_policies(self.keep_newer);
         Ok(DONE)
     }
 }
@@ -370,10 +354,10 @@ impl ReplicatedCommand for RemoveAccessPolicy {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
-        if !state.remove_policy(&self.name, caller) {
+        if !state.agent_handler().remove_policy(&self.name, caller) {
             return Err(policy_unknown(&self.name));
         }
-        state.publish_policies(self.keep_newer);
+        state.agent_handler().publish_policies(self.keep_newer);
         Ok(DONE)
     }
 }
@@ -390,7 +374,7 @@ impl ReplicatedCommand for EndPolicies {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::ExpiringAccess)?;
         for name in state.management.policies.ended(state.time) {
-            state.remove_policy(&name, caller);
+            state.agent_handler().remove_policy(&name, caller);
             // No operator has acted, so this does not confirm the policies after a restore.
             state.management.next_revision(state.time);
 
@@ -404,5 +388,25 @@ impl ReplicatedCommand for EndPolicies {
             state.audit.record_success(state.entry(), record, RecordPolicy::Always);
         }
         Ok(DONE)
+    }
+}
+
+impl Management {
+    /// Returns whether the new attributes change the set of policies that select the cluster. Such
+    /// a change gives or removes roles, so the caller then needs the permission to change policies.
+    pub(crate) fn check_policy_selection(
+        &self,
+        auth: &AuthState,
+        caller: &Principal,
+        id: &str,
+        cluster: &Cluster,
+        new: &Attributes,
+    ) -> Result<bool, Rejection> {
+        let selection_differs =
+            self.policies.selection_differs(id, cluster.attributes.as_deref(), new);
+        if selection_differs {
+            auth.require_if_on(caller, &[Permission::ClusterModifyBindings])?;
+        }
+        Ok(selection_differs)
     }
 }

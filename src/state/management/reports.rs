@@ -22,11 +22,11 @@ use muster_types::v1::{self, SyncRequest};
 use prost::Message as _;
 
 use super::conditions::{ConditionOutcome, applied_locks};
-use super::locks::check_user;
 use super::rotation::agent_name;
-use super::{failures, require_management};
+use super::{AgentHandler, Agents, failures, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
+use crate::auth::user_name::check_user;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::earlier_levels::management::observation_at_level_5;
 use crate::fleet::health::protection;
@@ -51,20 +51,20 @@ pub enum ClientSecret {
     Unknown,
 }
 
-impl State {
+impl<'a> Agents<'a> {
     /// The time within which each agent must renew its report.
-    pub fn report_period(&self) -> Duration {
+    pub fn report_period(self) -> Duration {
         let clusters = u64::try_from(self.management.clusters.count()).unwrap_or(u64::MAX);
-        self.fleet.monitoring.grace().max(PERIOD_MIN).max(PERIOD_PER_CLUSTER.times(clusters))
+        self.monitoring.grace().max(PERIOD_MIN).max(PERIOD_PER_CLUSTER.times(clusters))
     }
 
-    fn protection(&self, id: &str) -> Option<&Protection> {
+    fn protection(self, id: &str) -> Option<&'a Protection> {
         self.fleet.get(id)?.health.protection()
     }
 
     /// How long the server may hold an agent's call while nothing is new: half a report period, so
     /// that the next call renews the report in time.
-    pub fn sync_wait(&self, id: &str) -> Duration {
+    pub fn sync_wait(self, id: &str) -> Duration {
         let stored_period = self.protection(id).map_or(Duration::MAX, Protection::period);
         stored_period.min(self.report_period()).divided_by(2)
     }
@@ -72,7 +72,7 @@ impl State {
     /// The log record for the request of an agent. Returns none unless the report has changed,
     /// finishes a rotation, or is due for renewal.
     pub fn sync_record(
-        &self,
+        self,
         request: &SyncRequest,
         secret: ClientSecret,
         now: LogTime,
@@ -103,7 +103,7 @@ impl State {
 
     /// Converts a report to its stored form, with bounded texts and lists.
     fn report_record(
-        &self,
+        self,
         request: &SyncRequest,
         sent_report: &v1::SyncReport,
         secret: ClientSecret,
@@ -134,7 +134,7 @@ impl State {
             ..SyncReport::default()
         };
 
-        if !self.has(Feature::Conditions) {
+        if !self.entry.has(Feature::Conditions) {
             return report;
         }
 
@@ -165,7 +165,7 @@ impl State {
     /// The users whose locks are orphaned, each once: first from the stored report, and then from the
     /// `locked_users` of an agent that has received the locks up to `revision`.
     fn orphaned_locks_to_store(
-        &self,
+        self,
         stored: &SyncReport,
         locked_users: &[String],
         revision: u64,
@@ -188,7 +188,7 @@ impl State {
 
     /// Converts an observation to its stored form.
     fn observation_to_store(
-        &self,
+        self,
         observation: &v1::ClusterObservation,
         locks_revision: u64,
         secret: ClientSecret,
@@ -198,19 +198,21 @@ impl State {
             has_wrong_client_secret: secret == ClientSecret::Wrong,
             ..observation_record(observation)
         };
-        if !self.has(Feature::AgentSettings) {
-            return observation_at_level_5(record, self.entry());
+        if !self.entry.has(Feature::AgentSettings) {
+            return observation_at_level_5(record, self.entry);
         }
         record
     }
 
-    pub(crate) fn fresh_protection(&self) -> Protection {
-        Protection::default().with_renewed(self.time).with_period(self.report_period())
+    pub(crate) fn fresh_protection(self) -> Protection {
+        Protection::default().with_renewed(self.entry.time).with_period(self.report_period())
     }
+}
 
+impl AgentHandler<'_> {
     /// Marks the report as outdated, because the cluster has got another agent or deployment.
     pub(crate) fn supersede_report(&mut self, id: &str) {
-        if let Some(protection) = self.protection(id).cloned() {
+        if let Some(protection) = self.agents().protection(id).cloned() {
             self.fleet.set_protection(id, Protection { is_superseded: true, ..protection });
         }
     }
@@ -219,7 +221,7 @@ impl State {
     /// previous report, by applying further locks or policies.
     fn store_report(&mut self, id: &str, mut report: SyncReport) -> Vec<ConditionKind> {
         let stored = self.management.clusters.report(id);
-        let now = self.time;
+        let now = self.entry.time;
         // The report may have been computed from an earlier state, or have arrived late. It must
         // neither take back confirmed locks, nor claim newer state after the policies were
         // confirmed.
@@ -237,7 +239,13 @@ impl State {
         }
 
         if stored.is_none() {
-            self.fleet.record_update(id, &agent_name(id), "managed by its agent");
+            self.events.record_update(
+                self.entry,
+                self.fleet,
+                id,
+                &agent_name(id),
+                "managed by its agent",
+            );
         }
         self.modify_managed(id, |row| {
             row.report = Some(report);
@@ -248,13 +256,13 @@ impl State {
 
     /// Starts a new report period, and updates the failed conditions of the cluster.
     fn renew_report(&mut self, id: &str, progress: &[ConditionKind]) {
-        if !self.has(Feature::Conditions) {
+        if !self.entry.has(Feature::Conditions) {
             return;
         }
 
-        let fresh = self.fresh_protection();
-        let now = self.time;
-        let Some(mut conditions) = self.reported_conditions(id, now) else { return };
+        let fresh = self.agents().fresh_protection();
+        let now = self.entry.time;
+        let Some(mut conditions) = self.agents().reported_conditions(id, now) else { return };
 
         // An agent that keeps up with a stream of changes is always a little behind. So a pending
         // condition is no failure while the agent makes progress in it.
@@ -263,9 +271,9 @@ impl State {
             !is_pending || !progress.contains(&condition.kind)
         });
 
-        let before = self.protection(id).unwrap_or(&fresh);
+        let before = self.agents().protection(id).unwrap_or(&fresh);
         let mut failures = failures::failures(before, conditions, now);
-        if self.has(Feature::CompleteConditions) {
+        if self.entry.has(Feature::CompleteConditions) {
             failures::mark_unannounced(before, &mut failures);
         }
 
@@ -361,17 +369,17 @@ impl ReplicatedCommand for RecordSyncs {
             // One entry has the records of many agents, so a wrong secret skips only its own
             // record.
             let secret = secret::read("secret_digest", secret_digest);
-            if secret.and_then(|secret| state.authenticate_agent(id, &secret)).is_err() {
+            if secret.and_then(|secret| state.agents().authenticate_agent(id, &secret)).is_err() {
                 continue;
             }
 
             let progress = match report {
-                Some(report) => state.store_report(id, report.clone()),
+                Some(report) => state.agent_handler().store_report(id, report.clone()),
                 None => Vec::new(),
             };
-            state.finish_rotation(id, *rotation);
-            state.follow_cluster(id);
-            state.renew_report(id, &progress);
+            state.agent_handler().finish_rotation(id, *rotation);
+            state.agent_handler().follow_cluster(id);
+            state.agent_handler().renew_report(id, &progress);
         }
         Ok(DONE)
     }

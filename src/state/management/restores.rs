@@ -15,7 +15,7 @@ use muster_log::{
     BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport, reply,
 };
 
-use super::{ADMINISTRATOR, Management, policies, require_management};
+use super::{ADMINISTRATOR, AgentHandler, Agents, Management, policies, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -114,12 +114,12 @@ impl Management {
     }
 }
 
-impl State {
+impl AgentHandler<'_> {
     /// Deletes the row of a cluster, and the reusable tokens that have enrolled it. The orphaned
     /// locks in its report are kept, because no other cluster may know them.
     pub(crate) fn remove_managed(&mut self, id: &str) {
         if let Some(report) = self.management.clusters.report(id) {
-            let users = self.lasting_orphaned_locks(report).into_iter().cloned().collect();
+            let users = self.agents().lasting_orphaned_locks(report).into_iter().cloned().collect();
             self.management.keep_orphaned_locks(users);
         }
 
@@ -130,51 +130,24 @@ impl State {
         self.management.access_reports.remove(id);
     }
 
-    /// The orphaned locks that outlast a report when it is replaced or deleted.
-    pub(super) fn lasting_orphaned_locks<'a>(&'a self, report: &'a SyncReport) -> Vec<&'a String> {
-        if !self.has(Feature::Conditions) {
-            return Vec::new();
-        }
-        self.management.orphaned_locks_in(report).collect()
-    }
-
     /// Marks the time since the backup as discarded. The restore must have moved the time forward.
     pub(crate) fn record_discarded_time(&mut self, backup: LogTime) {
-        if !self.has(Feature::CentralManagement) {
+        if !self.entry.has(Feature::CentralManagement) {
             return;
         }
 
         // A revision can be ahead of the log time, and no revision in the backup is discarded.
         let after = backup.max(self.management.revision_time());
-        self.management.discard(span(after, self.time));
-    }
-
-    pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
-        let management = &self.management;
-        let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };
-        let Some(row) = management.clusters.get(id) else { return AgentPolicies::Current };
-        let Some(cluster) = self.fleet.get(id) else { return AgentPolicies::Current };
-        let Some(report) = &row.report else { return AgentPolicies::Unknown };
-
-        if report.has_newer_state
-            && report.policies != policies::version(management.policies.of(id, cluster))
-        {
-            return AgentPolicies::Newer(&report.bound_roles);
-        }
-
-        let protection = cluster.health.protection();
-        let has_reported_since_restore =
-            protection.is_some_and(|protection| protection.renewed() >= span.until());
-        if has_reported_since_restore { AgentPolicies::Current } else { AgentPolicies::Unknown }
+        self.management.discard(span(after, self.entry.time));
     }
 
     /// Lets agents fetch the policies after a change. After a restore, the change also confirms the
     /// policies. The operator can prevent that with `keep_newer`, so that
     /// agents keep their newer policies.
     pub(super) fn publish_policies(&mut self, keep_newer: bool) {
-        self.management.next_revision(self.time);
+        self.management.next_revision(self.entry.time);
 
-        let defers_confirmation = keep_newer && self.has(Feature::KeptPolicies);
+        let defers_confirmation = keep_newer && self.entry.has(Feature::KeptPolicies);
         if !defers_confirmation {
             self.confirm_policies();
         } else if let Some(span) = self.management.discarded.back_mut() {
@@ -199,6 +172,35 @@ impl State {
     }
 }
 
+impl<'a> Agents<'a> {
+    /// The orphaned locks that outlast a report when it is replaced or deleted.
+    pub(super) fn lasting_orphaned_locks(self, report: &'a SyncReport) -> Vec<&'a String> {
+        if !self.entry.has(Feature::Conditions) {
+            return Vec::new();
+        }
+        self.management.orphaned_locks_in(report).collect()
+    }
+
+    pub fn agent_policies(self, id: &str) -> AgentPolicies<'a> {
+        let management = &self.management;
+        let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };
+        let Some(row) = management.clusters.get(id) else { return AgentPolicies::Current };
+        let Some(cluster) = self.fleet.get(id) else { return AgentPolicies::Current };
+        let Some(report) = &row.report else { return AgentPolicies::Unknown };
+
+        if report.has_newer_state
+            && report.policies != policies::version(management.policies.of(id, cluster))
+        {
+            return AgentPolicies::Newer(&report.bound_roles);
+        }
+
+        let protection = cluster.health.protection();
+        let has_reported_since_restore =
+            protection.is_some_and(|protection| protection.renewed() >= span.until());
+        if has_reported_since_restore { AgentPolicies::Current } else { AgentPolicies::Unknown }
+    }
+}
+
 impl ReplicatedCommand for ConfirmPolicies {
     const ACCESS: AccessRule = ADMINISTRATOR;
     const GROWS_STATE: bool = false;
@@ -215,7 +217,7 @@ impl ReplicatedCommand for ConfirmPolicies {
         require_management(state)?;
 
         state.management.next_revision(state.time);
-        state.confirm_policies();
+        state.agent_handler().confirm_policies();
         Ok(DONE)
     }
 }
@@ -228,13 +230,13 @@ pub(super) fn contains(span: &LostTime, time: LogTime) -> bool {
     span.after() < time && time < span.until()
 }
 
-impl State {
+impl AgentHandler<'_> {
     /// The accounts do not know the ID tokens that were issued in the lost time.
     pub(crate) fn note_lost_id_tokens(&mut self) {
-        if !self.has(Feature::ClusterKeys) {
+        if !self.entry.has(Feature::ClusterKeys) {
             return self.note_lost_id_tokens_at_level_4();
         }
 
-        self.identity.cluster_keys.note_unrecorded_tokens(self.time);
+        self.identity.cluster_keys.note_unrecorded_tokens(self.entry.time);
     }
 }

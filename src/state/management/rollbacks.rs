@@ -21,43 +21,21 @@ use muster_log::{LostTime, RecordRollback, Rejection, reply};
 use muster_types::v1::SyncRequest;
 
 use super::restores::{contains, span};
+use super::{Agents, Management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::{LogTime, State, limits};
 
 /// No group is restored and restarted faster. Revisions can be slightly ahead of the log time, and so
 /// could lie within a shorter gap.
 const GAP_MIN: Duration = Duration::from_millis(100);
 
-impl State {
-    /// Runs before the command with this index and time. A new leader first writes an entry that is no
-    /// command, so an election skips an index.
-    pub(crate) fn note_gap(&mut self, index: u64, time: LogTime) {
-        let follows_election = index > self.index.saturating_add(1);
-        let is_first_command = self.time == LogTime::default();
-        if !follows_election || is_first_command || !self.has(Feature::Rollbacks) {
-            return;
-        }
-        if time < self.time + GAP_MIN {
-            return;
-        }
-
-        // After a reset of the clock, the revisions stay far in the future.
-        let revision = self.management.revision_time();
-        let after = if revision < time { self.time.max(revision) } else { self.time };
-
-        let gaps = &mut self.management.gaps;
-        gaps.push_back(span(after, time));
-        if gaps.len() > limits::LOG_GAPS_MAX {
-            gaps.pop_front();
-        }
-    }
-
+impl Agents<'_> {
     /// The command for an agent that has seen a state which this log has lost, unless that is known.
     /// This state must include all acknowledged changes.
-    pub fn rollback_seen_by_agent(&self, request: &SyncRequest) -> Option<RecordRollback> {
+    pub fn rollback_seen_by_agent(self, request: &SyncRequest) -> Option<RecordRollback> {
         let received = request.received.unwrap_or_default();
         let command = RecordRollback {
             cluster: request.id.clone(),
@@ -69,7 +47,7 @@ impl State {
     }
 
     /// The same for a backup of this group, whose state has this `time`.
-    pub fn rollback_seen_in_backup(&self, name: &str, time: LogTime) -> Option<RecordRollback> {
+    pub fn rollback_seen_in_backup(self, name: &str, time: LogTime) -> Option<RecordRollback> {
         let command = RecordRollback {
             backup: name.to_owned(),
             seen_us: vec![time.as_micros()],
@@ -78,8 +56,8 @@ impl State {
         self.is_shown_by(&command).then_some(command)
     }
 
-    fn is_shown_by(&self, witness: &RecordRollback) -> bool {
-        if !self.has(Feature::Rollbacks) || mutant!(RollbackUnnoticed) {
+    fn is_shown_by(self, witness: &RecordRollback) -> bool {
+        if !self.entry.has(Feature::Rollbacks) || mutant!(RollbackUnnoticed) {
             return false;
         }
         self.management.gaps.iter().any(|gap| has_seen(witness, gap))
@@ -89,11 +67,11 @@ impl State {
 
     /// A witness is ahead until the first command after the restart, and for as long as the group's
     /// time waits for an operator after a downtime of more than a week.
-    fn is_ahead(&self, time: LogTime) -> bool {
-        time > self.time.max(self.management.revision_time())
+    fn is_ahead(self, time: LogTime) -> bool {
+        time > self.entry.time.max(self.management.revision_time())
     }
 
-    fn has_unknown_policies_ahead(&self, witness: &RecordRollback) -> bool {
+    fn has_unknown_policies_ahead(self, witness: &RecordRollback) -> bool {
         let row = self.management.clusters.get(&witness.cluster);
         self.is_ahead(witness.policies())
             && row.is_some_and(|row| row.lost_policies() != Some(witness.policies()))
@@ -101,7 +79,7 @@ impl State {
 
     /// What agents get as the server's group. It changes with each rollback, like the ID after a
     /// restore, so that they fetch all locks again and report those that are lost.
-    pub fn group_for_agents(&self, group_id: &str) -> String {
+    pub fn group_for_agents(self, group_id: &str) -> String {
         match self.management.counters.rollback() {
             None => group_id.to_owned(),
             Some(time) => format!("{group_id}-{}", time.as_micros()),
@@ -134,14 +112,16 @@ impl ReplicatedCommand for RecordRollback {
         limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
         limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
         // Another witness may have been faster.
-        if !state.is_shown_by(self) {
+        if !state.agents().is_shown_by(self) {
             return Ok(DONE);
         }
 
         // No span of the log's time contains such policies, and one that reached into the future would
         // keep other agents from getting theirs.
-        if state.has_unknown_policies_ahead(self) {
-            state.modify_managed(&self.cluster, |row| row.set_lost_policies(self.policies()));
+        if state.agents().has_unknown_policies_ahead(self) {
+            state
+                .agent_handler()
+                .modify_managed(&self.cluster, |row| row.set_lost_policies(self.policies()));
         }
 
         let now = state.time;
@@ -163,11 +143,36 @@ impl ReplicatedCommand for RecordRollback {
         if is_new {
             management.next_revision(now);
             management.counters.set_rollback(management.revision_time());
-            state.note_lost_id_tokens();
+            state.agent_handler().note_lost_id_tokens();
         }
         if !state.quarantine.is_active() {
             state.quarantine.start_after_rollback(name_of(self), now);
         }
         Ok(DONE)
+    }
+}
+
+impl Management {
+    /// Runs before the command with this index and time. A new leader first writes an entry that is no
+    /// command, so an election skips an index.
+    pub(crate) fn note_gap(&mut self, previous: AppliedEntry, index: u64, time: LogTime) {
+        let follows_election = index > previous.index.saturating_add(1);
+        let is_first_command = previous.time == LogTime::default();
+        if !follows_election || is_first_command || !previous.has(Feature::Rollbacks) {
+            return;
+        }
+        if time < previous.time + GAP_MIN {
+            return;
+        }
+
+        // After a reset of the clock, the revisions stay far in the future.
+        let revision = self.revision_time();
+        let after = if revision < time { previous.time.max(revision) } else { previous.time };
+
+        let gaps = &mut self.gaps;
+        gaps.push_back(span(after, time));
+        if gaps.len() > limits::LOG_GAPS_MAX {
+            gaps.pop_front();
+        }
     }
 }

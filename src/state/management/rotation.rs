@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use muster_log::{Rejection, RequestRotation, Rotation, UpdateClient, reply};
 
-use super::{ADMINISTRATOR, require_management};
+use super::{ADMINISTRATOR, AgentHandler, Agents, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -50,7 +50,7 @@ impl ReplicatedCommand for RequestRotation {
             let revision =
                 *shared_revision.get_or_insert_with(|| state.management.next_revision(now));
             let rotation = Rotation { revision, ..Rotation::default() }.with_requested(now);
-            state.modify_managed(id, |cluster| cluster.rotation = Some(rotation));
+            state.agent_handler().modify_managed(id, |cluster| cluster.rotation = Some(rotation));
         }
         Ok(DONE)
     }
@@ -61,16 +61,20 @@ pub(crate) fn agent_name(id: &str) -> String {
     format!("agent:{id}")
 }
 
-impl State {
+impl<'a> Agents<'a> {
     /// The rotation that is in progress at a cluster, if it has this revision.
-    pub(crate) fn unfinished_rotation(&self, id: &str, revision: u64) -> Option<&Rotation> {
+    pub(crate) fn unfinished_rotation(self, id: &str, revision: u64) -> Option<&'a Rotation> {
         let rotation = self.management.clusters.get(id)?.rotation.as_ref()?;
         if rotation.revision == revision { Some(rotation) } else { None }
     }
+}
 
+impl AgentHandler<'_> {
     /// Ends the rotation that an agent has reported, so that the previous secrets expire.
     pub(super) fn finish_rotation(&mut self, id: &str, revision: u64) {
-        let Some(rotation) = self.unfinished_rotation(id, revision).cloned() else { return };
+        let Some(rotation) = self.agents().unfinished_rotation(id, revision).cloned() else {
+            return;
+        };
 
         for client in rotation.clients {
             if self.management.clusters.of_client(&client) == Some(id) {
@@ -78,16 +82,16 @@ impl State {
                 let update =
                     UpdateClient { id: client, previous_secret_seconds, ..UpdateClient::default() };
                 // The result is ignored, because the update changes only a time of an existing client.
-                drop(update.execute(self, &Principal::Unauthenticated));
+                drop(self.identity.clients.update(&update, self.entry.time));
             }
         }
 
-        let now = self.time;
+        let now = self.entry.time;
         self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP));
         self.modify_managed(id, |cluster| {
             cluster.rotation = None;
             cluster.set_rotated(now);
         });
-        self.fleet.record_update(id, &agent_name(id), "secrets rotated");
+        self.events.record_update(self.entry, self.fleet, id, &agent_name(id), "secrets rotated");
     }
 }

@@ -10,9 +10,9 @@
 use muster_log::{ConditionKind, Rejection, SignOutUsers, SignOuts, reply};
 use muster_types::v1::LockChange;
 
-use super::Management;
 use super::checks::Checks;
 use super::conditions::ConditionOutcome;
+use super::{Agents, Management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -74,9 +74,9 @@ impl Management {
     }
 }
 
-impl State {
+impl Agents<'_> {
     /// Whether the users of a cluster log in through this server.
-    pub fn provides_login_of(&self, cluster: &str) -> bool {
+    pub fn provides_login_of(self, cluster: &str) -> bool {
         let report = self.management.clusters.report(cluster);
         let observation = report.and_then(|report| report.observation.as_ref());
         observation.is_some_and(|observation| self.uses_current_issuer(observation))
@@ -84,8 +84,8 @@ impl State {
 
     /// Nobody is signed out of a cluster at which a new login would fail, or would create no account.
     /// The conditions `login` and `client` report such a cluster.
-    pub fn is_ready_for_sign_outs(&self, cluster: &str) -> bool {
-        let checks = Checks::new(self, cluster, self.time);
+    pub fn is_ready_for_sign_outs(self, cluster: &str) -> bool {
+        let checks = Checks::new(self, cluster, self.entry.time);
         self.provides_login_of(cluster)
             && checks
                 .is_some_and(|it| matches!(it.outcome(ConditionKind::Client), ConditionOutcome::Ok))
@@ -94,7 +94,7 @@ impl State {
     }
 
     /// Whether a user whom the cluster reports has yet to be signed out there.
-    pub fn needs_sign_out(&self, cluster: &str, user: &UserName) -> bool {
+    pub fn needs_sign_out(self, cluster: &str, user: &UserName) -> bool {
         if self.has_logged_in(user) || self.management.locks.is_locked(user.principal()) {
             return false;
         }
@@ -103,7 +103,7 @@ impl State {
     }
 
     /// `None` if the user needs no sign-out at the cluster, or its agent has confirmed it.
-    pub fn sign_out_delay(&self, cluster: &str, user: &UserName) -> Option<SignOutDelay> {
+    pub fn sign_out_delay(self, cluster: &str, user: &UserName) -> Option<SignOutDelay> {
         let is_in_last_batch = self
             .management
             .unconfirmed_sign_outs(cluster)
@@ -117,18 +117,18 @@ impl State {
         if !self.provides_login_of(cluster) {
             return Some(SignOutDelay::OtherProvider);
         }
-        if !self.has(Feature::ExactIdentities) {
+        if !self.entry.has(Feature::ExactIdentities) {
             return Some(SignOutDelay::UpgradePending);
         }
         Some(SignOutDelay::Unconfirmed)
     }
 
-    fn has_logged_in(&self, user: &UserName) -> bool {
-        self.accounts_that_used(user).iter().any(|account| !account.is_reported)
+    fn has_logged_in(self, user: &UserName) -> bool {
+        self.accounts().accounts_that_used(user).iter().any(|account| !account.is_reported)
     }
 
     /// The batch for an agent that has `received` the locks up to that revision.
-    pub(super) fn sign_outs_to_apply(&self, cluster: &str, received: u64) -> Option<LockChange> {
+    pub(super) fn sign_outs_to_apply(self, cluster: &str, received: u64) -> Option<LockChange> {
         let sign_outs = self.management.unconfirmed_sign_outs(cluster)?;
         if sign_outs.revision <= self.management.known_revision(received) {
             return None;
@@ -167,8 +167,8 @@ impl ReplicatedCommand for SignOutUsers {
 
         let users = self.users.iter().filter_map(|name| UserName::of_principal(name));
         let users: Vec<_> =
-            users.filter(|user| state.needs_sign_out(&self.cluster, user)).collect();
-        if users.is_empty() || !state.is_ready_for_sign_outs(&self.cluster) {
+            users.filter(|user| state.agents().needs_sign_out(&self.cluster, user)).collect();
+        if users.is_empty() || !state.agents().is_ready_for_sign_outs(&self.cluster) {
             return Ok(DONE);
         }
 

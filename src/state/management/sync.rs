@@ -13,12 +13,12 @@ use muster_types::v1::{
 use prost::Message;
 
 use super::locks::was_locked;
-use super::{Management, policies};
+use super::{Agents, Management, policies};
 use crate::auth::principal::GROUP_PREFIX;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::secret::Digest;
-use crate::{LogTime, State, rejection};
+use crate::{LogTime, rejection};
 
 /// A page of locks or of groups ends with the change that reaches this size.
 const CHANGES_BYTES_TARGET: usize = 64 << 10;
@@ -48,11 +48,11 @@ enum LoginProvider {
     Other,
 }
 
-impl State {
+impl<'a> Agents<'a> {
     /// Returns the cluster if `secret` is the secret of its agent. The secret of pachd does not
     /// count, as a `licenseAdmin` can set it. The rejection is never `IdOrSecretInvalid`, whose
     /// text makes pachd disable its enterprise features.
-    pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
+    pub fn authenticate_agent(self, id: &str, secret: &Digest) -> Result<&'a Cluster, Rejection> {
         if let Some(cluster) = self.fleet.get(id)
             && !cluster.enterprise_server
             && self.is_enrolled(id)
@@ -68,8 +68,8 @@ impl State {
     }
 
     /// An agent that registered itself chose its own secret, so that secret proves no enrollment.
-    fn is_enrolled(&self, id: &str) -> bool {
-        if !self.has(Feature::Conditions) {
+    fn is_enrolled(self, id: &str) -> bool {
+        if !self.entry.has(Feature::Conditions) {
             return true;
         }
         self.management.clusters.get(id).is_some()
@@ -79,7 +79,7 @@ impl State {
     /// the response repeats the `received` revisions. The caller fills in `group`, see
     /// [`State::group_for_agents`].
     pub fn sync_response(
-        &self,
+        self,
         id: &str,
         received: &SyncRevisions,
         now: LogTime,
@@ -118,25 +118,21 @@ impl State {
             groups: groups.changes.into_iter().map(|user| group_change(self, user)).collect(),
             rotation,
             has_newer_state: self.has_newer_state(id, received),
-            time: now.max(self.time).to_proto(),
+            time: now.max(self.entry.time).to_proto(),
             group: String::new(),
             has_last_lock: locks.revision >= management.locks.revision(),
             wants_heartbeat: self.wants_heartbeat(id, now),
             bound_roles: update.inherited.map(bound_roles).unwrap_or_default(),
             left_roles: update.inherited.map(left_roles).unwrap_or_default(),
             issuer_change: self.issuer_change(id),
-            state_time: self.time.as_micros(),
+            state_time: self.entry.time.as_micros(),
             announced_ca: management.ca_to_follow(id),
             access: self.access_request(id),
         })
     }
 
     /// The policies of a cluster, if its agent already has exactly these.
-    pub fn unchanged_policies(
-        &self,
-        id: &str,
-        received: &SyncRevisions,
-    ) -> Option<ClusterPolicies> {
+    pub fn unchanged_policies(self, id: &str, received: &SyncRevisions) -> Option<ClusterPolicies> {
         let current = self.management.policies.of(id, self.fleet.get(id)?);
         if policies::version(current.iter().copied()) != received.policies {
             return None;
@@ -146,13 +142,13 @@ impl State {
 
     /// An agent gets the policies of its cluster if its own differ, unless they would undo newer
     /// policies that a restore has discarded here.
-    fn policies_since<'a>(
-        &self,
+    fn policies_since<'c>(
+        self,
         id: &str,
         cluster: &Cluster,
-        report: Option<&'a SyncReport>,
+        report: Option<&'c SyncReport>,
         received: &SyncRevisions,
-    ) -> PolicyUpdate<'a> {
+    ) -> PolicyUpdate<'c> {
         let cluster_policies = self.management.policies.of(id, cluster);
         let version = policies::version(cluster_policies.iter().copied());
         let is_current = version == received.policies;
@@ -162,7 +158,7 @@ impl State {
         // the cluster has newer ones.
         let is_new_agent = received.policies == 0;
         let predecessor_had_newer = is_new_agent
-            && self.has(Feature::Conditions)
+            && self.entry.has(Feature::Conditions)
             && report.is_some_and(|report| report.has_newer_state && report.policies != version);
 
         let mut update = PolicyUpdate {
@@ -174,19 +170,19 @@ impl State {
         if is_current && is_discarded {
             // The restore has not changed these policies. With a time outside the discarded span,
             // the agent gets later changes again.
-            update.time = self.time.as_micros();
+            update.time = self.entry.time.as_micros();
         } else if !is_current && !is_discarded && !predecessor_had_newer {
             update.policies = Some(ClusterPolicies {
                 policies: cluster_policies.iter().map(|policy| policy.for_agents()).collect(),
             });
             update.version = version;
-            update.time = self.time.as_micros();
+            update.time = self.entry.time.as_micros();
         }
         update
     }
 
     /// Whether the agent has received changes that a restore has discarded here.
-    pub(super) fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
+    pub(super) fn has_newer_state(self, id: &str, received: &SyncRevisions) -> bool {
         let management = &self.management;
         let version = |cluster| policies::version(management.policies.of(id, cluster));
         management.clusters.report(id).is_some_and(|report| report.has_newer_state)
@@ -281,12 +277,16 @@ fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
     }
 }
 
-fn group_change(state: &State, user: &KnownUser) -> GroupChange {
+fn group_change(agents: Agents<'_>, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
     // A revision is the log time of its change. Before a first login, there is no ID token that
     // could bring other groups back.
     let changed = LogTime::from_micros(user.revision);
-    let expiry = if user.is_first_login { changed } else { state.id_token_expiry(changed) };
+    let expiry = if user.is_first_login {
+        changed
+    } else {
+        agents.management.id_token_expiry(agents.identity, changed)
+    };
     GroupChange {
         user: user.user.clone(),
         groups: groups.collect(),

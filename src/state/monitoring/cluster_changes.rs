@@ -4,51 +4,51 @@ use std::sync::Arc;
 
 use muster_log::{FleetEvent, FleetEventKind, Severity};
 
+use super::Monitor;
 use crate::auth::principal::Principal;
 use crate::events::cluster_event;
+use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::health::counts::ClusterCounts;
-use crate::fleet::{Cluster, Fleet};
-use crate::time::LogTime;
 
-impl Fleet {
+impl Monitor<'_> {
     /// Registers a cluster. It has the attributes of a deleted one with the same ID.
     pub(crate) fn register(&mut self, id: &str, cluster: Cluster, principal: &Principal) {
-        let attributes = self.deleted_attributes.remove(id).map(|(_, attributes)| attributes);
+        let attributes = self.fleet.deleted_attributes.remove(id).map(|(_, attributes)| attributes);
         let cluster = Cluster { attributes, ..cluster };
         let event = cluster_event(FleetEventKind::ClusterRegistered, id, &cluster);
         let principal = principal.name().to_owned();
-        self.monitoring.record_event(FleetEvent { principal, ..event });
+        self.record_event(FleetEvent { principal, ..event });
         let id = Arc::from(id);
-        self.changes.add(&id);
-        self.insert(id, cluster);
+        self.fleet.changes.add(&id);
+        self.fleet.insert(id, cluster);
     }
 
-    pub(crate) fn delete(&mut self, id: &str, now: LogTime, principal: &Principal) {
-        let Some((id, cluster)) = self.get_shared(id) else { return };
-        self.recount(&id, Some(cluster.counted_by()), None);
-        self.clusters.remove(&id);
-        self.keep_attributes([(&id, &cluster)], now);
-        self.keep_history([(&id, &cluster)], now);
+    pub(crate) fn delete(&mut self, id: &str, principal: &Principal) {
+        let Some((id, cluster)) = self.fleet.get_shared(id) else { return };
+        self.fleet.recount(&id, Some(cluster.counted_by()), None);
+        self.fleet.clusters.remove(&id);
+        self.fleet.keep_attributes([(&id, &cluster)], self.entry.time);
+        self.fleet.keep_history([(&id, &cluster)], self.entry);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
-        self.monitoring.record_deletion(FleetEvent {
+        self.record_deletion(FleetEvent {
             principal: principal.name().to_owned(),
             severity: severity.into(),
             ..cluster_event(FleetEventKind::ClusterDeleted, &id, &cluster)
         });
     }
 
-    pub(crate) fn delete_all(&mut self, now: LogTime, principal: &Principal) {
-        if self.is_empty() {
+    pub(crate) fn delete_all(&mut self, principal: &Principal) {
+        if self.fleet.is_empty() {
             return;
         }
-        let clusters = std::mem::take(&mut self.clusters);
-        self.keep_attributes(&clusters, now);
-        self.keep_history(&clusters, now);
-        self.counts = ClusterCounts::default();
-        self.monitoring.resolve_all_clusters(principal.name());
-        self.all_changed();
-        self.monitoring.record_event(FleetEvent {
+        let clusters = std::mem::take(&mut self.fleet.clusters);
+        self.fleet.keep_attributes(&clusters, self.entry.time);
+        self.fleet.keep_history(&clusters, self.entry);
+        self.fleet.counts = ClusterCounts::default();
+        self.resolve_all_clusters(principal.name());
+        self.fleet.all_changed();
+        self.record_event(FleetEvent {
             kind: FleetEventKind::ClusterDeleted.into(),
             count: u64::try_from(clusters.len()).unwrap_or(u64::MAX),
             principal: principal.name().to_owned(),
@@ -63,11 +63,11 @@ impl Fleet {
         principal: &str,
         change: &str,
     ) {
-        self.modify(id, |cluster| {
+        self.fleet.modify(id, |cluster| {
             cluster.attributes = (*attributes != Attributes::default()).then_some(attributes);
         });
-        self.record_update(id, principal, change);
+        self.events.record_update(self.entry, self.fleet, id, principal, change);
         self.update_incidents(id, Vec::new());
-        self.monitoring.incidents.route_cluster_again(id);
+        self.incidents.route_cluster_again(id);
     }
 }

@@ -38,22 +38,22 @@ impl ReplicatedCommand for EvaluateFleet {
         }
 
         let now = state.time;
-        if self.term != state.fleet.monitoring.outages.term() {
-            state.repeat_undeliverable_mail();
+        if self.term != state.monitoring.outages.term() {
+            state.delivery_handler().repeat_undeliverable_mail();
         }
-        state.fleet.report_available(self.term, now);
+        state.monitor().report_available(self.term, now);
         state.fleet.deleted.trim(now);
-        state.fleet.monitoring.excuse_disconnected_regions(now);
+        state.monitoring.excuse_disconnected_regions(now);
         if !self.members.is_empty() {
-            state.fleet.monitoring.report_members(&self.members, now);
+            state.monitor().report_members(&self.members, now);
         }
 
-        state.fleet.start_windows(&self.occurrences, now);
+        state.monitor().start_windows(&self.occurrences, now);
         for id in &self.clusters {
-            state.fleet.evaluate(id, now);
+            state.monitor().update_if_changed(id, now);
         }
-        state.fleet.end_windows(now);
-        state.fleet.end_immediate_silences(&self.clusters, now);
+        state.monitor().end_windows(now);
+        state.monitor().end_immediate_silences(&self.clusters, now);
 
         state.evaluate_group();
         Ok(DONE)
@@ -71,8 +71,8 @@ impl ReplicatedCommand for ConfigureMonitoring {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let grace = Duration::from_millis(self.grace_ms);
-        if state.fleet.monitoring.grace != grace {
-            state.fleet.monitoring.grace = grace;
+        if state.monitoring.grace != grace {
+            state.monitoring.grace = grace;
             state.fleet.all_changed();
         }
         Ok(DONE)
@@ -105,7 +105,7 @@ impl ReplicatedCommand for DeclareOutage {
             return Err(invalid("outage", "it must end after its start and before now"));
         }
 
-        let mut outages = state.fleet.monitoring.outages.clone();
+        let mut outages = state.monitoring.outages.clone();
         if state.has(Feature::Incidents) {
             outages.remove_expired_regions(state.time);
         }
@@ -115,8 +115,8 @@ impl ReplicatedCommand for DeclareOutage {
         }
 
         outages.insert(&declared.region, Outage { start, end });
-        state.fleet.monitoring.outages = outages;
-        state.fleet.excuse_absences(&declared.region, Outage { start, end });
+        state.monitoring.outages = outages;
+        state.monitor().excuse_absences(&declared.region, Outage { start, end });
         let event = FleetEvent {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),
@@ -125,7 +125,7 @@ impl ReplicatedCommand for DeclareOutage {
             principal: caller.name().to_owned(),
             ..FleetEvent::default()
         };
-        state.fleet.monitoring.record_event(event.with_duration(end - start));
+        state.events.record(state.entry(), event.with_duration(end - start));
         state.fleet.all_changed();
         Ok(DONE)
     }

@@ -8,15 +8,16 @@ use muster_log::{Beat, BeatOutcome, FleetEvent, FleetEventKind, Severity};
 
 use super::evidence::heartbeats::HeartbeatChange;
 use super::sentences::UNOBSERVED;
+use super::{Evaluator, Monitor};
 use crate::events::cluster_event;
+use crate::fleet::Cluster;
 use crate::fleet::attributes::check_heartbeat;
 use crate::fleet::health::status::Status;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
 
-impl Fleet {
+impl Monitor<'_> {
     /// Checks first ID and secret, then the fields and the license, and stores the heartbeat. The
     /// cluster is usually looked up only once, because that is the largest cost in a large fleet.
     pub(crate) fn store_heartbeat(
@@ -25,8 +26,8 @@ impl Fleet {
         secret: &Digest,
         has_license: bool,
     ) -> BeatOutcome {
-        let now = self.monitoring.now();
-        let Some(mut cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+        let now = self.entry.time;
+        let Some(mut cluster) = self.fleet.clusters.get_mut(heartbeat.id.as_str()) else {
             return BeatOutcome::IdOrSecretInvalid;
         };
         if !cluster.accepts_secret(secret, now) {
@@ -39,14 +40,22 @@ impl Fleet {
             return BeatOutcome::LicenseAbsent;
         }
 
-        if !self.monitoring.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return self.store_heartbeat_at_level_2(heartbeat, secret);
         }
 
-        self.monitoring.report_heartbeat(&self.counts, now);
-        if self.monitoring.has_gap(cluster, now) {
-            self.record_gap(&heartbeat.id, now);
-            let Some(changed) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+        let outage = self.monitoring.outages.report_heartbeat(now);
+        let evaluator =
+            Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring };
+        let has_gap = evaluator.has_gap(cluster, now);
+        if outage.is_some() || has_gap {
+            if let Some(outage) = outage {
+                self.record_outage(outage);
+            }
+            if has_gap {
+                self.record_gap(&heartbeat.id, now);
+            }
+            let Some(changed) = self.fleet.clusters.get_mut(heartbeat.id.as_str()) else {
                 return BeatOutcome::IdOrSecretInvalid;
             };
             cluster = changed;
@@ -54,8 +63,10 @@ impl Fleet {
 
         let cluster = Arc::make_mut(cluster);
         cluster.use_secret(secret, heartbeat.report.is_some(), now);
-        let heartbeat = &self.monitoring.merge_senders(cluster, heartbeat, now);
-        let change = self.monitoring.observe_heartbeat(cluster, heartbeat, now);
+        let evaluator =
+            Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring };
+        let heartbeat = &evaluator.merge_senders(cluster, heartbeat, now);
+        let change = evaluator.observe_heartbeat(cluster, heartbeat, now);
         cluster.store_heartbeat(heartbeat, now);
         self.monitoring.report_heard(cluster.region());
         if let Some(change) = change {
@@ -68,18 +79,18 @@ impl Fleet {
 /// The time of a wrong secret is stored at most this often, as anybody can send one.
 const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
 
-impl Fleet {
+impl Monitor<'_> {
     /// Updates counts and records events after a heartbeat changed more than its time.
     pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
-        let Some((id, cluster)) = self.get_shared(id) else { return };
-        self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
+        let Some((id, cluster)) = self.fleet.get_shared(id) else { return };
+        self.fleet.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
 
         let fact = self.arrival_event(&id, &cluster, &change);
         self.evaluate_after_heartbeat(&id, fact);
 
         let event = |kind| cluster_event(kind, &id, &cluster);
         if let Some(previous) = change.version {
-            self.monitoring.record_event(FleetEvent {
+            self.record_event(FleetEvent {
                 previous,
                 current: cluster.version().to_owned(),
                 ..event(FleetEventKind::ClusterVersionChanged)
@@ -87,7 +98,7 @@ impl Fleet {
         }
         if change.auth_changed {
             let name = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
-            self.monitoring.record_event(FleetEvent {
+            self.record_event(FleetEvent {
                 previous: name(!cluster.auth_enabled),
                 current: name(cluster.auth_enabled),
                 ..event(FleetEventKind::ClusterAuthChanged)
@@ -129,10 +140,10 @@ impl Fleet {
     /// send such heartbeats, so the state changes only for a secret that the cluster had.
     pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
         let id = heartbeat.id.as_str();
-        if !self.monitoring.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return self.record_rejection_at_level_2(id, now);
         }
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
 
         // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
         let is_former_secret = heartbeat.report.is_none()
@@ -143,18 +154,19 @@ impl Fleet {
         if is_former_secret {
             if !cluster.health.is_locked_out() {
                 let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
-                self.monitoring.record_event(event);
+                self.record_event(event);
             }
-            self.modify(id, |cluster| {
+            self.fleet.modify(id, |cluster| {
                 let last_seen = cluster.last_seen();
                 let irregular = cluster.health.irregular.get_or_insert_default();
                 irregular.locked_out = now;
                 irregular.available_until = last_seen;
             });
-            self.monitoring.report_heartbeat(&self.counts, now);
-            self.evaluate(id, now);
+            self.report_heartbeat(now);
+            self.update_if_changed(id, now);
         } else if last_rejection == LogTime::NEVER || last_rejection + REJECTION_INTERVAL <= now {
-            self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
+            self.fleet
+                .modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
     }
 }

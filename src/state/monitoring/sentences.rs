@@ -3,9 +3,10 @@
 use muster_log::{Downtime, DowntimeCause, FleetEvent, FleetEventKind as Kind};
 use muster_types::component::Component;
 
-use super::Monitoring;
+use super::Evaluator;
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
+use crate::level::Feature;
 use crate::texts::format_seconds;
 use crate::time::LogTime;
 pub use muster_types::component::LOCKED_OUT;
@@ -277,16 +278,16 @@ fn missing(heartbeats: u64) -> String {
 
 /// Why a cluster has its state.
 pub fn state_sentence(
-    monitoring: &Monitoring,
+    evaluator: Evaluator<'_>,
     cluster: &Cluster,
     missed: u64,
     now: LogTime,
 ) -> String {
-    let absence = monitoring.absence(cluster);
+    let absence = evaluator.absence(cluster);
     let unheard = now - cluster.last_heartbeat;
     let is_overdue = unheard > absence.interval.saturating_add(absence.slack());
     let unheard = format_seconds(unheard.as_secs());
-    if monitoring.has_current_problem(cluster, now) {
+    if evaluator.has_current_problem(cluster, now) {
         return problem_sentence(cluster.problem());
     }
 
@@ -297,7 +298,7 @@ pub fn state_sentence(
                 "unobserved: no heartbeat for {unheard}, in which it may not have reached Muster"
             )
         }
-        Status::Healthy if is_overdue && monitoring.is_enabled() => {
+        Status::Healthy if is_overdue && evaluator.entry.has(Feature::FleetMonitoring) => {
             let excuse = if missed == 0 { ", which an outage of Muster excuses" } else { "" };
             format!("no heartbeat for {unheard}{excuse}")
         }

@@ -10,12 +10,12 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use super::recipients::addresses_of;
 use super::{UrlForm, bit_of, check, needs_incidents};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::events::severity_name;
+use crate::incidents::addresses_of;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
 use crate::time::{LogTime, TICK};
@@ -79,7 +79,7 @@ impl ReplicatedCommand for SetReceiver {
             Some(current) => current.as_ref().clone(),
             None => ReceiverRecord {
                 id: state.index,
-                position: state.fleet.monitoring().events().last(),
+                position: state.events.last(),
                 ..ReceiverRecord::default()
             },
         };
@@ -104,7 +104,7 @@ impl ReplicatedCommand for SetReceiver {
         }
 
         resume_and_store(state, receiver);
-        state.fleet.monitoring.incidents.route_all_again();
+        state.incidents.route_all_again();
         Ok(DONE)
     }
 }
@@ -194,7 +194,7 @@ fn reset_recipients(
     receiver.failed.clear();
     receiver.results.clear();
 
-    state.fleet.monitoring.incidents.move_recipients(previous_addresses, receiver);
+    state.incidents.move_recipients(previous_addresses, receiver);
 }
 
 fn send_to_new_destination(state: &mut State, receiver: &mut ReceiverRecord) {
@@ -203,7 +203,7 @@ fn send_to_new_destination(state: &mut State, receiver: &mut ReceiverRecord) {
     }
     // With a new ID, a message on its way to the previous destination is not recorded.
     receiver.id = state.index;
-    state.fleet.monitoring.incidents.send_again(bit_of(receiver));
+    state.incidents.send_again(bit_of(receiver));
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
@@ -212,7 +212,7 @@ fn resume_and_store(state: &mut State, mut receiver: ReceiverRecord) {
     receiver.disabled = false;
     receiver.set_paused_until(LogTime::NEVER);
     receiver.recipients.iter_mut().for_each(|recipient| recipient.set_paused_until(LogTime::NEVER));
-    state.repeat_skipped(&mut receiver);
+    state.delivery_handler().repeat_skipped(&mut receiver);
     state.receivers.insert(receiver);
 }
 
@@ -238,7 +238,7 @@ impl ReplicatedCommand for RemoveReceiver {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let bit = bit_of(state.receivers.require(&self.name)?);
 
-        state.fleet.monitoring.incidents.forget_receiver(bit);
+        state.incidents.forget_receiver(bit);
         state.receivers.0.remove(&self.name);
         Ok(DONE)
     }

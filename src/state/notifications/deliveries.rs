@@ -48,16 +48,17 @@ impl ReplicatedCommand for RecordDeliveries {
         record_times(self, &mut view, state.time);
 
         let is_accepted = self.result.as_ref().is_some_and(|result| result.error.is_empty());
-        let is_mail_deliverable_again = is_accepted && state.has_undeliverable_mail(&view);
+        let is_mail_deliverable_again =
+            is_accepted && state.delivery_handler().has_undeliverable_mail(&view);
         let mut receiver = with_view(&receiver, self.recipient, view);
         if is_mail_deliverable_again {
-            state.repeat_skipped(&mut receiver);
+            state.delivery_handler().repeat_skipped(&mut receiver);
         }
         state.receivers.insert(receiver);
 
         // A disabled receiver gets its incident in the same log entry, so readers see both together.
         if self.disable {
-            state.evaluate_receivers();
+            state.delivery_handler().evaluate_receivers();
         }
         Ok(DONE)
     }
@@ -70,7 +71,7 @@ fn check_deliveries(
     position: u64,
     state: &State,
 ) -> Result<(), Rejection> {
-    let last_event = state.fleet.monitoring().events().last();
+    let last_event = state.events.last();
     let failed_event_max = if state.has(Feature::Incidents) { last_event } else { position };
     let is_ahead =
         position > last_event || command.failed.iter().any(|it| it.event > failed_event_max);
@@ -114,10 +115,10 @@ fn record_updates(
     state: &mut State,
 ) {
     if !state.has(Feature::SeparateDeliveries) {
-        return state.fleet.monitoring.incidents.deliver_at_level_3(command, recipient);
+        return state.incidents.deliver_at_level_3(command, recipient);
     }
 
-    let incidents = &mut state.fleet.monitoring.incidents;
+    let incidents = &mut state.incidents;
     for update in &command.delivered {
         incidents.deliver(update, recipient);
         if update.is_skipped

@@ -8,8 +8,7 @@
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
 
-use super::{bit_of, name_of};
-use crate::State;
+use super::{DeliveryHandler, bit_of, name_of};
 use crate::incidents::{IncidentExt as _, closure, resolution};
 use crate::level::Feature;
 use crate::time::{DurationExt as _, LogTime};
@@ -19,20 +18,21 @@ const RECEIVER_FAILURE_PERIODS: u64 = 2;
 /// Grace periods after which skipped updates are repeated, if they still matter.
 const SKIPPED_PERIODS: u64 = 60;
 
-impl State {
+impl DeliveryHandler<'_> {
     /// Opens an incident for each receiver that misses notifications, and ends the incidents of all
     /// other receivers.
     pub(crate) fn evaluate_receivers(&mut self) {
-        if !self.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return;
         }
 
         self.repeat_overdue_updates();
 
         let problems = self.failure_events();
-        let can_skip = self.has(Feature::SeparateDeliveries);
-        self.fleet.monitoring.update_all(IncidentKind::Receiver, problems, |incident| {
-            match self.receivers.get(&incident.subject) {
+        let can_skip = self.entry.has(Feature::SeparateDeliveries);
+        let receivers = self.receivers.clone();
+        self.incident_handler().update_all(IncidentKind::Receiver, problems, |incident| {
+            match receivers.get(&incident.subject) {
                 Some(receiver) if can_skip && has_last_attempt_failed(receiver) => {
                     resolution(incident, "nothing is overdue now, but the last attempt has failed")
                 }
@@ -59,8 +59,8 @@ impl State {
 
     /// Whether a problem has lasted for this many grace periods. `since` is `None` without a problem.
     fn has_lasted_periods(&self, since: Option<LogTime>, periods: u64) -> bool {
-        let delay = self.fleet.monitoring.grace().times(periods);
-        since.is_some_and(|since| since <= self.time - delay)
+        let delay = self.grace.times(periods);
+        since.is_some_and(|since| since <= self.entry.time - delay)
     }
 
     fn failure_events(&self) -> Vec<FleetEvent> {
@@ -86,13 +86,13 @@ impl State {
 
     /// The highest severity that the receiver has missed since it began to fail, and at least a warning.
     fn missed_severity(&self, receiver: &ReceiverRecord) -> Severity {
-        if !self.has(Feature::SeparateDeliveries) {
+        if !self.entry.has(Feature::SeparateDeliveries) {
             return Severity::Warning;
         }
 
-        let waiting = self.incidents().undelivered(bit_of(receiver));
+        let waiting = self.incidents.undelivered(bit_of(receiver));
         // The open incident about the receiver has the highest severity that was missed earlier.
-        let failure = self.incidents().find_open(IncidentKind::Receiver, name_of(receiver));
+        let failure = self.incidents.find_open(IncidentKind::Receiver, name_of(receiver));
         let mut missed = failure.into_iter().chain(waiting);
 
         let is_critical = receiver.skipped_severity() == Severity::Critical
@@ -102,7 +102,7 @@ impl State {
 
     /// Whether mail was skipped because the server refused its recipient.
     pub(super) fn has_undeliverable_mail(&self, receiver: &ReceiverRecord) -> bool {
-        if !self.has(Feature::RepeatedMail) {
+        if !self.entry.has(Feature::RepeatedMail) {
             return false;
         }
 
@@ -128,7 +128,7 @@ impl State {
             return;
         }
 
-        let has_queued_any = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
+        let has_queued_any = self.incidents.repeat_skipped(receiver, self.entry.index);
         if has_queued_any {
             let skipped = receiver.skipped();
             receiver.set_failing_since(skipped);

@@ -9,6 +9,7 @@ mod reencryption;
 mod routing;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::record::Kind;
@@ -18,10 +19,13 @@ use muster_log::{
 };
 
 pub use self::commands::{has_new_destination, resource as audited_resource};
-pub use self::recipients::{addresses_of, recipient_view, recipients_of};
-pub use self::routing::{Route, bit_of, plain_events, queue_len};
+pub use self::recipients::{recipient_view, recipients_of};
+pub use self::routing::{Route, plain_events, queue_len};
 use crate::events::EventLog;
-use crate::level::Feature;
+use crate::fleet::Fleet;
+use crate::incidents::{IncidentHandler, Incidents};
+pub use crate::incidents::{addresses_of, bit_of};
+use crate::level::{AppliedEntry, Feature};
 use crate::rejection::{self, invalid};
 use crate::selector::{Selector, is_label_value};
 use crate::snapshot::{RecordChunks, StateLoadError};
@@ -250,4 +254,26 @@ pub fn needs_incidents(settings: &ReceiverSettings) -> bool {
     settings.kind() > ReceiverKind::Webhook
         || !settings.selector.is_empty()
         || settings.repeat_ms > 0
+}
+
+/// Addresses incidents to receivers, and reports the receivers that fail.
+pub(crate) struct DeliveryHandler<'a> {
+    pub(crate) entry: AppliedEntry,
+    /// The grace period of the monitoring.
+    pub(crate) grace: Duration,
+    pub(crate) fleet: &'a Fleet,
+    pub(crate) events: &'a mut EventLog,
+    pub(crate) incidents: &'a mut Incidents,
+    pub(crate) receivers: &'a mut Receivers,
+}
+
+impl DeliveryHandler<'_> {
+    pub(crate) fn incident_handler(&mut self) -> IncidentHandler<'_> {
+        IncidentHandler {
+            entry: self.entry,
+            grace: self.grace,
+            events: self.events,
+            incidents: self.incidents,
+        }
+    }
 }

@@ -5,15 +5,12 @@
 
 use muster_log::{ReceiverRecord, RecipientRecord};
 
+use crate::incidents::addresses_of;
 use crate::level::Feature;
 use crate::{LogTime, State, limits};
 
 // The progress of an update has one bit of a `u64` for each recipient.
 const _: () = assert!(limits::RECEIVER_RECIPIENTS_MAX < 64);
-
-pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
-    receiver.settings.as_ref().map_or(&[], |settings| &settings.email_to)
-}
 
 /// The positions in the receiver's addresses, if each address has its own deliveries. Otherwise the
 /// only item is `None`, which stands for the whole receiver.

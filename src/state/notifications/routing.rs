@@ -10,12 +10,12 @@ use muster_log::{
     ReceiverSettings, Severity,
 };
 
-use super::Receivers;
+use super::{DeliveryHandler, Receivers};
 use crate::State;
 use crate::events::is_about_cluster;
 use crate::fleet::Cluster;
 use crate::fleet::tiers::loss_severity;
-use crate::incidents::IncidentExt as _;
+use crate::incidents::{IncidentExt as _, bit_of};
 use crate::level::Feature;
 use crate::selector::{CLUSTER_ID, Selector};
 
@@ -101,11 +101,6 @@ impl Route<'_> {
     }
 }
 
-/// The bit of a receiver in the updates of incidents; 0 until an incident is routed.
-pub fn bit_of(receiver: &ReceiverRecord) -> u64 {
-    receiver.slot.checked_sub(1).and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
-}
-
 /// The events after `position` that belong to no incident and that a receiver gets, oldest first. Only
 /// webhooks get such events.
 pub fn plain_events<'a>(
@@ -115,7 +110,7 @@ pub fn plain_events<'a>(
 ) -> impl Iterator<Item = &'a Arc<FleetEvent>> {
     let route = Route::of(receiver).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
     route.into_iter().flat_map(move |route| {
-        let events = state.fleet.monitoring.events().after(position);
+        let events = state.events.after(position);
         events.filter(move |event| event.incident == 0 && route.matches_event(event, state))
     })
 }
@@ -128,7 +123,7 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
     // The waiting updates and events include failed ones, which are subtracted. Only an event
     // without an incident that the position has passed was not counted in the first place.
     let is_counted = |event: u64| {
-        let stored = state.fleet.monitoring.events().get(event);
+        let stored = state.events.get(event);
         event > receiver.position || stored.is_none_or(|it| it.incident != 0)
     };
     let failed =
@@ -152,10 +147,10 @@ impl Receivers {
     }
 }
 
-impl State {
+impl DeliveryHandler<'_> {
     /// Addresses the incidents that a log entry has opened or changed to the receivers that match.
     pub(crate) fn route_incidents(&mut self) {
-        let mut next = self.fleet.monitoring.incidents.take_unrouted();
+        let mut next = self.incidents.take_unrouted();
         if next.is_none() {
             return;
         }
@@ -166,24 +161,24 @@ impl State {
         let pagers =
             routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
         let pager_bits = pagers.fold(0, |bits, (bit, _)| bits | bit);
-        self.fleet.monitoring.incidents.repeat_relapsed_pages(pager_bits);
+        self.incidents.repeat_relapsed_pages(pager_bits);
 
         while let Some(id) = next {
             let receivers = self.matching_receivers(id, &routes);
-            let new_receivers = self.fleet.monitoring.incidents.address(id, receivers);
+            let new_receivers = self.incidents.address(id, receivers);
             let new_pagers = new_receivers & pager_bits;
-            if new_pagers != 0 && self.has(Feature::SeparateDeliveries) {
+            if new_pagers != 0 && self.entry.has(Feature::SeparateDeliveries) {
                 // These pagers may already have the alert that the incident shares with others,
                 // and would then notify nobody.
-                self.fleet.monitoring.incidents.separate_page(id, new_pagers, self.index);
+                self.incidents.separate_page(id, new_pagers, self.entry.index);
             }
-            next = self.fleet.monitoring.incidents.take_unrouted();
+            next = self.incidents.take_unrouted();
         }
     }
 
     /// The bits of the receivers whose routes match an incident. A resolved incident matches none.
     fn matching_receivers(&self, id: u64, routes: &[(u64, Route<'_>)]) -> u64 {
-        let Some(incident) = self.incidents().get(id) else { return 0 };
+        let Some(incident) = self.incidents.get(id) else { return 0 };
         if !incident.is_open() {
             return 0;
         }

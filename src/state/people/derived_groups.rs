@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use muster_log::{Account, KnownUser};
 
-use crate::State;
+use super::PeopleHandler;
 use crate::auth::principal::GROUP_PREFIX;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
@@ -20,7 +20,7 @@ use crate::identity::addresses::{Holder, current_address, held_addresses};
 use crate::level::Feature;
 use crate::management::sorted_distinct;
 
-impl State {
+impl PeopleHandler<'_> {
     /// Records the time of a login under the current address of the account.
     pub(crate) fn note_login(&mut self, account: &Account) {
         if let Some(current) = current_address(account)
@@ -30,13 +30,13 @@ impl State {
                 .management
                 .users
                 .get_or_new(&UserName::of_address(&current.email).into_principal());
-            self.management.users.set(known.with_seen(self.time));
+            self.management.users.set(known.with_seen(self.entry.time));
         }
     }
 
     /// Runs after each change of an account. `removed` are the groups that the change took from it.
     pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, removed: &BTreeSet<String>) {
-        let Some(account) = self.stored_account(key).cloned() else { return };
+        let Some(account) = self.accounts().stored_account(key).cloned() else { return };
         let Some(current) = current_address(&account) else { return };
         let are_groups_known = account.claimed().is_some();
         if current.email.is_empty() || !are_groups_known {
@@ -82,8 +82,11 @@ impl State {
             };
             (cluster_login, Reverse(holder.address.first_seen()))
         };
-        let holders_with_groups =
-            self.holders_of(email).into_iter().filter(|holder| holder.account.claimed().is_some());
+        let holders_with_groups = self
+            .accounts()
+            .holders_of(email)
+            .into_iter()
+            .filter(|holder| holder.account.claimed().is_some());
         let Some(Holder { account: top_account, .. }) = holders_with_groups.max_by_key(rank) else {
             return false;
         };
@@ -105,7 +108,7 @@ impl State {
         let is_first_login = user.revision == 0 && account.cluster_login().is_some();
 
         if has_changed || is_first_login {
-            user.revision = self.management.next_revision(self.time);
+            user.revision = self.management.next_revision(self.entry.time);
             user.is_first_login = !has_changed;
             user.only_removes = false;
         }
@@ -114,7 +117,7 @@ impl State {
 
     /// Keeps agents from adding any group with the changes after `revision`.
     pub(crate) fn mark_as_removals(&mut self, revision: u64) {
-        if !self.has(Feature::ExactIdentities) {
+        if !self.entry.has(Feature::ExactIdentities) {
             return;
         }
         for user in self.management.users.clone().changed_after(revision) {
@@ -126,11 +129,11 @@ impl State {
     pub(crate) fn publish_cluster_groups(&mut self, name: &str, groups: &[String]) {
         let user = KnownUser {
             groups: sorted_distinct(groups),
-            revision: self.management.next_revision(self.time),
+            revision: self.management.next_revision(self.entry.time),
             is_first_login: false,
             ..self.management.users.get_or_new(name)
         }
-        .with_groups_seen(self.time);
+        .with_groups_seen(self.entry.time);
         self.management.users.set(user);
     }
 
@@ -143,7 +146,7 @@ impl State {
         user.groups.retain(|group| account.groups.contains(group));
 
         if user.groups.len() < count_before {
-            user.revision = self.management.next_revision(self.time);
+            user.revision = self.management.next_revision(self.entry.time);
             self.management.users.set(KnownUser { is_first_login: false, ..user });
         }
     }
@@ -159,11 +162,11 @@ impl State {
         }
 
         let held_groups =
-            self.holders_of(email).into_iter().flat_map(|holder| &holder.account.groups);
+            self.accounts().holders_of(email).into_iter().flat_map(|holder| &holder.account.groups);
         let kept_groups: BTreeSet<String> = held_groups
             .filter(|group| !removed.contains(*group))
             .map(|group| format!("{GROUP_PREFIX}{group}"))
             .collect();
-        self.auth.groups.keep_claimed(name, &kept_groups, self.time);
+        self.auth.groups.keep_claimed(name, &kept_groups, self.entry.time);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use muster_log::{BrowserSession, ConsoleSession};
 
-use crate::State;
+use super::PeopleHandler;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::grants::principal_of;
 use crate::level::Feature;
@@ -68,7 +68,7 @@ pub(crate) struct Ended {
 /// Browser sessions by their IDs.
 type Sessions = BTreeMap<String, BrowserSession>;
 
-impl State {
+impl PeopleHandler<'_> {
     /// Ends all credentials in the scope.
     pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
         let user = match scope {
@@ -101,7 +101,7 @@ impl State {
     }
 
     fn end_enrollment_tokens(&mut self, scope: Scope<'_>) {
-        let can_suspend = self.has(Feature::SuspendedTokens);
+        let can_suspend = self.entry.has(Feature::SuspendedTokens);
         let tokens = &mut self.management.enrollment_tokens;
         match scope {
             Scope::DirectoryLock(user) if can_suspend => tokens.suspend_those_of(user),
@@ -116,8 +116,10 @@ impl State {
         let table = &self.identity.sign_ins.sessions;
         let ids: Vec<&str> = match scope {
             Scope::Browser(id) => {
-                let earlier =
-                    table.get(id, self.time).into_iter().flat_map(|session| &session.earlier_ids);
+                let earlier = table
+                    .get(id, self.entry.time)
+                    .into_iter()
+                    .flat_map(|session| &session.earlier_ids);
                 earlier.map(String::as_str).chain([id]).collect()
             }
             Scope::AllSessions(user) | Scope::Lock(user) | Scope::DirectoryLock(user) => {
@@ -129,7 +131,7 @@ impl State {
             }
         };
         ids.into_iter()
-            .filter_map(|id| Some((id.to_owned(), table.get(id, self.time)?.clone())))
+            .filter_map(|id| Some((id.to_owned(), table.get(id, self.entry.time)?.clone())))
             .collect()
     }
 
@@ -137,7 +139,7 @@ impl State {
     fn end_browser_sessions(&mut self, sessions: &Sessions) -> u64 {
         for session in sessions.values() {
             self.identity.sign_ins.sessions.remove(&session.id);
-            self.identity.queue_logout_notices(session, self.time);
+            self.identity.queue_logout_notices(session, self.entry.time);
         }
         u64::try_from(sessions.len()).unwrap_or(u64::MAX)
     }
@@ -145,7 +147,7 @@ impl State {
     /// Makes this server refuse the ID tokens of the sessions, and all signed tokens and finished
     /// logins that the user has got until now.
     fn end_login_proofs(&mut self, sessions: &Sessions, user: Option<&User>) {
-        let until = self.id_token_expiry(self.time);
+        let until = self.management.id_token_expiry(self.identity, self.entry.time);
         for id in sessions.keys() {
             self.identity.revoked_grants.insert_session(id, until);
         }
@@ -153,7 +155,7 @@ impl State {
         let Some(user) = user else { return };
         for name in &user.names {
             self.auth.logins.fail_finished(name);
-            self.identity.revoked_grants.insert_all_spellings(name, self.time);
+            self.identity.revoked_grants.insert_all_spellings(name, self.entry.time);
         }
     }
 
@@ -161,8 +163,11 @@ impl State {
     fn end_server_tokens(&mut self, user: &User) -> u64 {
         let mut revoked = 0;
         for name in &user.names {
-            revoked +=
-                self.auth.tokens.revoke_subject(name, self.index, TOKENS_DELETED_PER_NAME_MAX);
+            revoked += self.auth.tokens.revoke_subject(
+                name,
+                self.entry.index,
+                TOKENS_DELETED_PER_NAME_MAX,
+            );
         }
         revoked
     }
@@ -172,7 +177,7 @@ impl State {
     /// of the user's names in `end_login_proofs` covers its code and access token.
     fn end_grants(&mut self, sessions: &Sessions, user: Option<&User>) -> u64 {
         let families = self.identity.refresh_tokens.clone();
-        let now = self.time;
+        let now = self.entry.time;
         let mut ids: Vec<&str> = Vec::new();
         for session in sessions.values() {
             ids.extend(session.grant_ids.iter().map(String::as_str));
@@ -220,7 +225,7 @@ impl State {
 
         let owners = sessions.values().map(|session| principal_of(session.person.as_ref()));
         for name in owners.chain(user.into_iter().flat_map(|user| user.names.clone())) {
-            let consoles = table.of_owner(&name).filter_map(|id| table.get(id, self.time));
+            let consoles = table.of_owner(&name).filter_map(|id| table.get(id, self.entry.time));
             for console in consoles.filter(must_end) {
                 self.identity.sign_ins.console_sessions.remove(&console.id);
             }

@@ -6,6 +6,7 @@
 
 use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved, reply};
 
+use super::PeopleHandler;
 use super::end_access::Scope;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -36,15 +37,16 @@ impl ReplicatedCommand for ForgetAccounts {
         }
 
         // One `User` stands for all people in the batch, so that their access ends in one pass.
-        let users = state.user_with(batch, []);
-        state.end_access(Scope::AllSessions(&users));
-        state.withdraw_keys_of(&users);
+        let users = state.people().user_with(batch, []);
+        state.people_handler().end_access(Scope::AllSessions(&users));
+        state.people_handler().withdraw_keys_of(&users);
+        let now = state.time;
         for name in &users.names {
-            state.sign_out_of_clusters(name, state.time, "its connector was deleted");
+            state.people_handler().sign_out_of_clusters(name, now, "its connector was deleted");
         }
 
         for account in &users.accounts {
-            state.delete_account(AccountRef::of_id(account));
+            state.people_handler().delete_account(AccountRef::of_id(account));
         }
         // In the reply to this command, `number` counts accounts, not tokens.
         let number = u64::try_from(users.accounts.len()).unwrap_or(u64::MAX);
@@ -55,14 +57,14 @@ impl ReplicatedCommand for ForgetAccounts {
 /// The accounts of the connector that the next command deletes. The caller's accounts come last,
 /// because deleting them revokes the token with which the caller sends the further commands.
 fn next_batch(state: &State, connector: &str, caller: &Principal) -> Vec<AccountId> {
-    let calling_user = state.find_user(caller.name());
-    let accounts = || state.accounts_at(connector).map(AccountRef::of_row);
+    let calling_user = state.people().find_user(caller.name());
+    let accounts = || state.accounts().accounts_at(connector).map(AccountRef::of_row);
     let others = accounts().filter(|account| !calling_user.has_account(*account));
     let own = accounts().filter(|account| calling_user.has_account(*account));
     others.chain(own).take(limits::FORGOTTEN_ACCOUNTS_MAX).map(AccountRef::to_id).collect()
 }
 
-impl State {
+impl PeopleHandler<'_> {
     pub(crate) fn delete_account(&mut self, key: AccountRef<'_>) {
         self.identity.sign_ins.accounts.remove(&key.text());
     }

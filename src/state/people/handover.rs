@@ -3,16 +3,17 @@
 
 use muster_log::{AccountAddress, AccountId};
 
+use super::PeopleHandler;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::Holder;
-use crate::{State, limits};
+use crate::limits;
 
-impl State {
+impl PeopleHandler<'_> {
     /// Takes an address from the holders who have passed it on. Returns the last use of the address
     /// by such a holder, or none if the address has no new owner.
     fn take_from_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
-        let holders = self.holders_of(email);
+        let holders = self.accounts().holders_of(email);
         let has_passed_on =
             |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
         let earlier: Vec<Holder<'_>> = holders.iter().filter(has_passed_on).copied().collect();
@@ -38,12 +39,12 @@ impl State {
     pub(crate) fn hand_over_address(&mut self, email: &str) {
         let Some(last_use) = self.take_from_earlier_holders(email) else { return };
         let tokens_expire = last_use.seen() + limits::CLUSTER_SESSION_LIFETIME;
-        if self.time > tokens_expire {
+        if self.entry.time > tokens_expire {
             return;
         }
 
         let name = UserName::of_address(&last_use.email).into_principal();
-        self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
+        self.auth.tokens.revoke_subject(&name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
         self.sign_out_of_clusters(&name, last_use.seen(), "the address has a new owner");
     }
 
@@ -51,7 +52,8 @@ impl State {
     /// accounts belong together, so they get links to each other.
     pub(crate) fn take_address(&mut self, accounts: &[AccountId], email: &str) {
         for id in accounts {
-            let Some(mut account) = self.stored_account(AccountRef::of_id(id)).cloned() else {
+            let Some(mut account) = self.accounts().stored_account(AccountRef::of_id(id)).cloned()
+            else {
                 continue;
             };
             for address in &mut account.addresses {

@@ -13,16 +13,17 @@ use std::collections::BTreeMap;
 use muster_log::{Account, CodeRecord, Grant};
 
 use super::cluster_clients::{PACHD_CALLBACK, audience};
+use super::{People, PeopleHandler};
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::clients;
 use crate::identity::keys::KeyUse;
 use crate::level::Feature;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
-impl State {
+impl People<'_> {
     /// The key for the ID tokens of a grant.
-    pub fn key_use(&self, grant: &Grant) -> KeyUse {
-        if !self.has(Feature::ClusterKeys) {
+    pub fn key_use(self, grant: &Grant) -> KeyUse {
+        if !self.entry.has(Feature::ClusterKeys) {
             return KeyUse::Applications;
         }
 
@@ -32,11 +33,13 @@ impl State {
             KeyUse::Applications
         }
     }
+}
 
+impl PeopleHandler<'_> {
     /// Records the ID token for which a code is redeemed, if the user can get hold of it.
     pub(crate) fn record_redeemed_code(&mut self, code: &CodeRecord) {
         let Some(grant) = &code.grant else { return };
-        if !self.has(Feature::ClusterKeys) {
+        if !self.entry.has(Feature::ClusterKeys) {
             return self.record_id_token_at_level_4(grant);
         }
 
@@ -50,12 +53,12 @@ impl State {
 
     /// Records in the account that an ID token of this grant is about to be signed.
     pub(crate) fn record_id_token(&mut self, grant: &Grant) {
-        if !self.has(Feature::ClusterKeys) {
+        if !self.entry.has(Feature::ClusterKeys) {
             return self.record_id_token_at_level_4(grant);
         }
-        let mut account = self.account_or_new(AccountRef::of_grant(grant));
-        match self.key_use(grant) {
-            KeyUse::Clusters => account.set_cluster_key_token(self.time),
+        let mut account = self.accounts().account_or_new(AccountRef::of_grant(grant));
+        match self.people().key_use(grant) {
+            KeyUse::Clusters => account.set_cluster_key_token(self.entry.time),
             KeyUse::Applications => self.record_application_token(&mut account, grant),
         }
         self.identity.sign_ins.accounts.set(account);
@@ -77,7 +80,7 @@ impl State {
     ) -> BTreeMap<String, LogTime> {
         let earlier = account.other_tokens().filter(|(_, issued)| self.may_cluster_accept(*issued));
         let clients = audience(&grant.client_id, &grant.scopes);
-        earlier.chain(clients.map(|client| (client.to_owned(), self.time))).collect()
+        earlier.chain(clients.map(|client| (client.to_owned(), self.entry.time))).collect()
     }
 
     /// Withdraws each key that may have signed an unexpired ID token of the user for a cluster, and
@@ -90,7 +93,7 @@ impl State {
             let recorded = accounts.map(|account| self.last_cluster_token(account, key_use)).max();
             let issued = self.identity.keys(key_use).last_published_use(recorded);
             if issued.is_some_and(|issued| self.may_cluster_accept(issued)) {
-                self.identity.keys_mut(key_use).withdraw(self.time);
+                self.identity.keys_mut(key_use).withdraw(self.entry.time);
                 has_withdrawn = true;
             }
         }
@@ -99,10 +102,10 @@ impl State {
 
     /// The accounts whose ID tokens may name the user.
     fn accounts_with_tokens_of(&self, user: &User) -> Vec<&Account> {
-        if !self.has(Feature::People) {
+        if !self.entry.has(Feature::People) {
             return self.accounts_with_tokens_at_level_4(user);
         }
-        self.accounts_of(user)
+        self.accounts().accounts_of(user)
     }
 
     /// When the account last got an ID token with this key that a cluster accepts. The
@@ -112,13 +115,15 @@ impl State {
         if key_use == KeyUse::Clusters {
             return account.cluster_key_token();
         }
-        let adopted = account.other_tokens().filter(|(client, _)| self.is_for_cluster(client, &[]));
+        let adopted =
+            account.other_tokens().filter(|(client, _)| self.people().is_for_cluster(client, &[]));
         adopted.map(|(_, issued)| issued).fold(account.cluster_token(), LogTime::max)
     }
 
     /// Whether an ID token issued at this time may still be valid at a cluster whose clock is
     /// behind.
     fn may_cluster_accept(&self, issued: LogTime) -> bool {
-        self.time <= self.id_token_expiry(issued) + limits::CLUSTER_CLOCK_MARGIN
+        self.entry.time
+            <= self.management.id_token_expiry(self.identity, issued) + limits::CLUSTER_CLOCK_MARGIN
     }
 }

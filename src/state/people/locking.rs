@@ -9,15 +9,15 @@ use muster_log::{
 use muster_pachyderm::auth_v2::Permission;
 
 use super::end_access::Scope;
+use super::{People, PeopleHandler};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::auth::user_name::UserName;
+use crate::auth::user_name::{UserName, check_user};
 use crate::command::ReplicatedCommand;
 use crate::earlier_levels::people::level4_locks;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
-use crate::management::locks::check_user;
 use crate::management::policies::is_mistyped_user;
 use crate::management::require_management;
 use crate::names::NoteRule;
@@ -56,12 +56,12 @@ impl ReplicatedCommand for LockUser {
             return level4_locks::lock(self, state, caller);
         }
 
-        let person = state.find_person(&self.user)?;
-        let active_lock = state.lock_of_person(&self.user, &person).cloned();
+        let person = state.people().find_person(&self.user)?;
+        let active_lock = state.people().lock_of_person(&self.user, &person).cloned();
         let was_locked = active_lock.is_some();
         let mut lock = match active_lock {
             Some(lock) => lock,
-            None => state.new_lock(&self.user, &person, caller)?,
+            None => state.people_handler().new_lock(&self.user, &person, caller)?,
         };
 
         // A connector's lock ends when the user returns to the directory. The caller takes such a
@@ -75,7 +75,7 @@ impl ReplicatedCommand for LockUser {
         }
         state.management.orphaned_locks.remove(&UserName::folded(&self.user));
 
-        let applied = state.enforce_lock(lock, person);
+        let applied = state.people_handler().enforce_lock(lock, person);
         Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..applied }))
     }
 }
@@ -84,7 +84,7 @@ fn describe_ended_tokens(state: &State, user: &str) -> Option<String> {
     if !state.has(Feature::SuspendedTokens) {
         return None;
     }
-    let tokens = state.reusable_tokens_of(user);
+    let tokens = state.people().reusable_tokens_of(user);
     if tokens.is_empty() {
         return None;
     }
@@ -92,9 +92,9 @@ fn describe_ended_tokens(state: &State, user: &str) -> Option<String> {
     Some(format!("ends the enrollment tokens for {}", clusters.join(", ")))
 }
 
-impl State {
+impl<'a> People<'a> {
     /// The active lock that refuses the person with this name, or that has refused a login with it.
-    pub fn applying_lock(&self, name: &str) -> Option<&UserLock> {
+    pub fn applying_lock(self, name: &str) -> Option<&'a UserLock> {
         let locks = &self.management.locks;
         if let Some(lock) = locks.covering(name) {
             return Some(lock);
@@ -106,7 +106,7 @@ impl State {
 
         // No account has this address, but a locked account may have tried to log in with it.
         let email = UserName::address_in(name)?;
-        let mut refused_accounts = self.accounts_named(email);
+        let mut refused_accounts = self.accounts().accounts_named(email);
         refused_accounts.retain(|account| UserName::are_same(&account.refused_address, email));
         refused_accounts
             .into_iter()
@@ -115,7 +115,7 @@ impl State {
 
     /// The first active lock that covers `name`, an account of the person, or another of their
     /// addresses.
-    pub(crate) fn lock_of_person(&self, name: &str, person: &User) -> Option<&UserLock> {
+    pub(crate) fn lock_of_person(self, name: &str, person: &User) -> Option<&'a UserLock> {
         let locks = &self.management.locks;
         let by_account =
             person.accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
@@ -123,6 +123,19 @@ impl State {
         locks.of_address(name).chain(by_account).chain(by_address).next()
     }
 
+    /// The reusable tokens that a lock of the person with this name would end.
+    pub fn reusable_tokens_of(self, name: &str) -> Vec<&'a EnrollmentToken> {
+        let Ok(person) = self.find_person(name) else { return Vec::new() };
+        let is_own = |token: &&EnrollmentToken| {
+            token.is_reusable
+                && self.entry.time <= token.expires()
+                && person.has_name(&token.created_by)
+        };
+        self.management.enrollment_tokens.iter().filter(is_own).collect()
+    }
+}
+
+impl PeopleHandler<'_> {
     /// Prepares a lock and records its event. The caller stores the lock with `enforce_lock`, where
     /// it replaces an ended lock of the same name.
     pub(crate) fn new_lock(
@@ -143,7 +156,7 @@ impl State {
             principal.to_ascii_lowercase()
         };
 
-        self.record_change(FleetEventKind::UserLocked, &lock_name, caller);
+        self.events.record_change(self.entry, FleetEventKind::UserLocked, &lock_name, caller);
         let lock = UserLock {
             user: lock_name,
             locked_by: caller.name().to_owned(),
@@ -151,7 +164,9 @@ impl State {
             has_no_match: true,
             ..UserLock::default()
         };
-        Ok(lock.with_locked(self.time).with_id_tokens_until(self.id_token_expiry(self.time)))
+        Ok(lock
+            .with_locked(self.entry.time)
+            .with_id_tokens_until(self.management.id_token_expiry(self.identity, self.entry.time)))
     }
 
     /// The name of a new lock. Clusters know users only by address, so a login name is replaced
@@ -161,7 +176,7 @@ impl State {
             return name.to_owned();
         }
 
-        let addresses = self.accounts_of(person).into_iter().filter_map(current_address);
+        let addresses = self.accounts().accounts_of(person).into_iter().filter_map(current_address);
         let Some(newest_address) = addresses.max_by_key(|address| address.seen()) else {
             return name.to_owned();
         };
@@ -194,7 +209,7 @@ impl State {
         if person.is_known {
             lock.has_no_match = false;
         }
-        lock.set_id_tokens_ended(self.time);
+        lock.set_id_tokens_ended(self.entry.time);
 
         LockApplied {
             is_known: !lock.has_no_match,
@@ -210,7 +225,7 @@ impl State {
 
     /// Stores a lock under a new revision, so that agents fetch it.
     pub(super) fn publish_lock(&mut self, mut lock: UserLock) -> UserLock {
-        lock.revision = self.management.next_revision(self.time);
+        lock.revision = self.management.next_revision(self.entry.time);
         self.management.locks.set(lock.clone());
         lock
     }
@@ -236,16 +251,9 @@ impl State {
             ..UserLock::default()
         };
         self.publish_lock(
-            lock.with_locked(locked).with_unlocked(self.time).with_id_tokens_until(self.time),
+            lock.with_locked(locked)
+                .with_unlocked(self.entry.time)
+                .with_id_tokens_until(self.entry.time),
         );
-    }
-
-    /// The reusable tokens that a lock of the person with this name would end.
-    pub fn reusable_tokens_of(&self, name: &str) -> Vec<&EnrollmentToken> {
-        let Ok(person) = self.find_person(name) else { return Vec::new() };
-        let is_own = |token: &&EnrollmentToken| {
-            token.is_reusable && self.time <= token.expires() && person.has_name(&token.created_by)
-        };
-        self.management.enrollment_tokens.iter().filter(is_own).collect()
     }
 }

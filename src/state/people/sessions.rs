@@ -3,6 +3,7 @@
 use muster_log::{Account, BrowserSession, EndSessions, Rejection, SessionsEnded, reply};
 use muster_pachyderm::auth_v2::Permission;
 
+use super::PeopleHandler;
 use super::end_access::Scope;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -15,10 +16,10 @@ use crate::level::Feature;
 use crate::time::TICK;
 use crate::{State, limits, rejection};
 
-impl State {
+impl PeopleHandler<'_> {
     /// Stores the session of a login. The sessions that it displaces end as with a logout.
     pub(crate) fn store_session(&mut self, mut session: BrowserSession) {
-        let is_new = self.identity.sign_ins.sessions.get(&session.id, self.time).is_none();
+        let is_new = self.identity.sign_ins.sessions.get(&session.id, self.entry.time).is_none();
         if is_new {
             self.end_displaced_sessions(&mut session);
         }
@@ -28,12 +29,12 @@ impl State {
     /// Ends the sessions that a new one displaces, from its list of earlier sessions or from the
     /// table.
     fn end_displaced_sessions(&mut self, session: &mut BrowserSession) {
-        if !self.has(Feature::Accounts) {
+        if !self.entry.has(Feature::Accounts) {
             return;
         }
 
         let table = &self.identity.sign_ins.sessions;
-        let now = self.time;
+        let now = self.entry.time;
         session.earlier_ids.retain(|id| table.get(id, now).is_some());
         let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
         let mut displaced: Vec<String> = session.earlier_ids.drain(..excess).collect();
@@ -105,15 +106,18 @@ fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded
     }
 
     // The newest session of a browser lists the earlier ones, so ending it ends them all.
-    let browsers: Vec<String> =
-        command.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();
-    let user = (!command.user.is_empty()).then(|| state.find_user(&command.user));
+    let browsers: Vec<String> = command
+        .ids
+        .iter()
+        .map(|id| state.accounts().last_session_of_browser(id).to_owned())
+        .collect();
+    let user = (!command.user.is_empty()).then(|| state.people().find_user(&command.user));
     let scopes =
         browsers.iter().map(|id| Scope::Browser(id)).chain(user.as_ref().map(Scope::AllSessions));
 
     let mut total = SessionsEnded::default();
     for scope in scopes {
-        let ended = state.end_access(scope);
+        let ended = state.people_handler().end_access(scope);
         total.number += ended.sessions;
         total.tokens += ended.tokens;
         total.refresh_tokens += ended.refresh_tokens;
@@ -121,29 +125,29 @@ fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded
     total
 }
 
-impl State {
+impl PeopleHandler<'_> {
     pub(crate) fn expire_sessions_of(&mut self, account: &Account) {
         let emails = account.addresses.iter().map(|address| &address.email);
-        expire_sessions(self, AccountRef::of_row(account), emails);
+        self.expire_sessions(AccountRef::of_row(account), emails);
     }
-}
 
-/// Lets the sessions that an account has under these addresses expire. An expired session serves
-/// no further login, but stays in the table for a logout.
-pub(crate) fn expire_sessions<'a>(
-    state: &mut State,
-    account: AccountRef<'_>,
-    emails: impl Iterator<Item = &'a String>,
-) {
-    let now = state.time;
-    let table = state.identity.sign_ins.sessions.clone();
-    for email in emails {
-        let user = UserName::of_address(email).into_principal();
-        let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
-        for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
-            // A session is still valid at `ends`, so that time must be before now.
-            let ends = session.ends().min(now - TICK);
-            state.identity.sign_ins.sessions.set(session.clone().with_ends(ends));
+    /// Lets the sessions that an account has under these addresses expire. An expired session serves
+    /// no further login, but stays in the table for a logout.
+    pub(crate) fn expire_sessions<'e>(
+        &mut self,
+        account: AccountRef<'_>,
+        emails: impl Iterator<Item = &'e String>,
+    ) {
+        let now = self.entry.time;
+        let table = self.identity.sign_ins.sessions.clone();
+        for email in emails {
+            let user = UserName::of_address(email).into_principal();
+            let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
+            for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
+                // A session is still valid at `ends`, so that time must be before now.
+                let ends = session.ends().min(now - TICK);
+                self.identity.sign_ins.sessions.set(session.clone().with_ends(ends));
+            }
         }
     }
 }

@@ -48,8 +48,8 @@ fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
         return end_logins_at_level_3(state, subject);
     }
 
-    let user = state.find_user(subject);
-    let ended = state.end_access(Scope::AllSessions(&user));
+    let user = state.people().find_user(subject);
+    let ended = state.people_handler().end_access(Scope::AllSessions(&user));
     TokensRemoved { number: ended.tokens, refresh_tokens: ended.refresh_tokens, more: false }
 }
 

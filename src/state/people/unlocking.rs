@@ -10,14 +10,14 @@ use muster_log::{
     FleetEventKind, LockUser, Rejection, ReleaseFromLock, UnlockUser, UserLock, reply,
 };
 
+use super::{People, PeopleHandler};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::auth::user_name::UserName;
+use crate::auth::user_name::{UserName, check_user};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
-use crate::management::locks::check_user;
 use crate::management::require_management;
 use crate::rejection::invalid;
 use crate::{LogTime, State, limits};
@@ -31,7 +31,7 @@ impl ReplicatedCommand for UnlockUser {
     }
 
     fn has_effect(&self, before: &State, _: &State) -> bool {
-        !before.locks_to_end(&self.user).is_empty()
+        !before.people().locks_to_end(&self.user).is_empty()
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
@@ -39,67 +39,31 @@ impl ReplicatedCommand for UnlockUser {
         check_user(&self.user)?;
 
         let mut ending_locks: Vec<UserLock> =
-            state.locks_to_end(&self.user).into_iter().cloned().collect();
+            state.people().locks_to_end(&self.user).into_iter().cloned().collect();
         for lock in &ending_locks {
-            state.record_change(FleetEventKind::UserUnlocked, &lock.user, caller);
+            state.events.record_change(
+                state.entry(),
+                FleetEventKind::UserUnlocked,
+                &lock.user,
+                caller,
+            );
         }
         if ending_locks.is_empty() {
-            ending_locks.extend(state.stand_in_for_orphaned_lock(&self.user));
+            ending_locks.extend(state.people_handler().stand_in_for_orphaned_lock(&self.user));
         }
 
         for lock in ending_locks {
-            state.end_lock(lock);
+            state.people_handler().end_lock(lock);
         }
         state.management.orphaned_locks.remove(&UserName::folded(&self.user));
         Ok(DONE)
     }
 }
 
-impl State {
+impl PeopleHandler<'_> {
     pub(crate) fn end_lock(&mut self, lock: UserLock) {
         self.management.enrollment_tokens.resume_after(&lock);
-        self.publish_lock(UserLock { is_unlocked: true, ..lock }.with_unlocked(self.time));
-    }
-
-    /// The active locks that an unlock of `name` ends:
-    ///
-    /// 1. The locks that are named after `name`.
-    /// 2. The locks that share an account with one of these, or with
-    ///    the person whom `name` clearly identifies.
-    pub fn locks_to_end(&self, name: &str) -> Vec<&UserLock> {
-        let locks = &self.management.locks;
-        let locks_by_name: Vec<&UserLock> =
-            locks.named_after(name).filter(|lock| !lock.is_unlocked).collect();
-        if !self.has(Feature::People) {
-            return locks_by_name;
-        }
-
-        let mut accounts: Vec<_> =
-            locks_by_name.iter().flat_map(|lock| lock.accounts.clone()).collect();
-        if let Ok(person) = self.find_person(name)
-            && self.clearly_identifies(name, &person)
-        {
-            accounts.extend(person.accounts);
-        }
-
-        let locks_by_account =
-            accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
-        let distinct_locks: BTreeMap<_, _> = locks_by_name
-            .into_iter()
-            .chain(locks_by_account)
-            .map(|lock| (&lock.user, lock))
-            .collect();
-        distinct_locks.into_values().collect()
-    }
-
-    /// Whether `name` is a current address of the person, or a name that nobody holds as an
-    /// address, such as a login name. An earlier address of the person is ambiguous, because the
-    /// administrator may mean the next owner of that address.
-    fn clearly_identifies(&self, name: &str, person: &User) -> bool {
-        let email = UserName::without_prefix(name);
-        let mut addresses = self.accounts_of(person).into_iter().filter_map(current_address);
-        let is_current_address = addresses.any(|address| UserName::are_same(&address.email, email));
-        is_current_address || self.holders_of(email).is_empty()
+        self.publish_lock(UserLock { is_unlocked: true, ..lock }.with_unlocked(self.entry.time));
     }
 
     /// After a restore, agents may enforce a lock that this server no longer has. Agents learn of an
@@ -107,7 +71,7 @@ impl State {
     ///
     /// Returns none if no unlock is to be published, or if the table is full of active locks.
     fn stand_in_for_orphaned_lock(&mut self, name: &str) -> Option<UserLock> {
-        if !self.has(Feature::People) {
+        if !self.entry.has(Feature::People) {
             return self.stand_in_at_level_4(name);
         }
         if !self.management.has_orphaned_lock(name) {
@@ -117,7 +81,7 @@ impl State {
         // With these times, agents treat the record like any other ended lock: they revoke the
         // user's tokens a last time, and confirm the unlock.
         let lock = self.management.locks.stored_or_new(name)?;
-        Some(lock.with_locked(self.time).with_id_tokens_until(self.time))
+        Some(lock.with_locked(self.entry.time).with_id_tokens_until(self.entry.time))
     }
 
     /// Frees the address in `name` for its next owner. The former owner stays locked through their
@@ -157,29 +121,19 @@ impl State {
         // Agents revoke the tokens of the user after whom a lock is named, which would hit the next
         // owner. So the lock ends under that name, and continues under a placeholder.
         if UserName::are_same(&lock.user, name) {
-            let freed_name = std::mem::replace(&mut lock.user, self.name_for_former_owner(email));
+            let freed_name =
+                std::mem::replace(&mut lock.user, self.people().name_for_former_owner(email));
             let lock = UserLock { user: freed_name, is_unlocked: true, ..UserLock::default() };
             self.publish_lock(lock.with_locked(locked));
         }
         self.publish_lock(lock);
     }
 
-    /// A placeholder as the name of a lock whose person no longer has this address, such as
-    /// `user:former/ann@example.com`. The prefix is repeated until no other lock has the name.
-    pub(crate) fn name_for_former_owner(&self, email: &str) -> String {
-        let mut name = UserName::of_address(&format!("former/{}", email.to_ascii_lowercase()))
-            .into_principal();
-        while self.management.locks.get(&name).is_some() {
-            name = name.replacen("former/", "former/former/", 1);
-        }
-        name
-    }
-
     /// Takes an account, given as `CONNECTOR:USER_ID`, out of all active locks. Agents know only
     /// addresses, so the locks need no new revision.
     fn release_account(&mut self, name: &str, account_name: &str) -> Result<(), Rejection> {
         let mut locked_accounts =
-            self.applying_lock(name).into_iter().flat_map(|lock| &lock.accounts);
+            self.people().applying_lock(name).into_iter().flat_map(|lock| &lock.accounts);
         let account = locked_accounts.find(|id| AccountRef::of_id(id).name() == account_name);
         let Some(account) = account.cloned() else {
             return Err(invalid("account", "the lock of this user has no such account"));
@@ -194,6 +148,61 @@ impl State {
         // not inherit.
         self.delete_account(key);
         Ok(())
+    }
+}
+
+impl<'a> People<'a> {
+    /// The active locks that an unlock of `name` ends:
+    ///
+    /// 1. The locks that are named after `name`.
+    /// 2. The locks that share an account with one of these, or with
+    ///    the person whom `name` clearly identifies.
+    pub fn locks_to_end(self, name: &str) -> Vec<&'a UserLock> {
+        let locks = &self.management.locks;
+        let locks_by_name: Vec<&UserLock> =
+            locks.named_after(name).filter(|lock| !lock.is_unlocked).collect();
+        if !self.entry.has(Feature::People) {
+            return locks_by_name;
+        }
+
+        let mut accounts: Vec<_> =
+            locks_by_name.iter().flat_map(|lock| lock.accounts.clone()).collect();
+        if let Ok(person) = self.find_person(name)
+            && self.clearly_identifies(name, &person)
+        {
+            accounts.extend(person.accounts);
+        }
+
+        let locks_by_account =
+            accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
+        let distinct_locks: BTreeMap<_, _> = locks_by_name
+            .into_iter()
+            .chain(locks_by_account)
+            .map(|lock| (&lock.user, lock))
+            .collect();
+        distinct_locks.into_values().collect()
+    }
+
+    /// Whether `name` is a current address of the person, or a name that nobody holds as an
+    /// address, such as a login name. An earlier address of the person is ambiguous, because the
+    /// administrator may mean the next owner of that address.
+    fn clearly_identifies(self, name: &str, person: &User) -> bool {
+        let email = UserName::without_prefix(name);
+        let mut addresses =
+            self.accounts().accounts_of(person).into_iter().filter_map(current_address);
+        let is_current_address = addresses.any(|address| UserName::are_same(&address.email, email));
+        is_current_address || self.accounts().holders_of(email).is_empty()
+    }
+
+    /// A placeholder as the name of a lock whose person no longer has this address, such as
+    /// `user:former/ann@example.com`. The prefix is repeated until no other lock has the name.
+    pub(crate) fn name_for_former_owner(self, email: &str) -> String {
+        let mut name = UserName::of_address(&format!("former/{}", email.to_ascii_lowercase()))
+            .into_principal();
+        while self.management.locks.get(&name).is_some() {
+            name = name.replacen("former/", "former/former/", 1);
+        }
+        name
     }
 }
 
@@ -215,9 +224,9 @@ impl ReplicatedCommand for ReleaseFromLock {
         limits::check_text("account", &self.account, limits::TEXT_BYTES_MAX)?;
 
         if self.account.is_empty() {
-            state.release_address(&self.user)?;
+            state.people_handler().release_address(&self.user)?;
         } else {
-            state.release_account(&self.user, &self.account)?;
+            state.people_handler().release_account(&self.user, &self.account)?;
         }
         Ok(DONE)
     }

@@ -9,39 +9,41 @@ use std::collections::BTreeSet;
 
 use muster_log::{Account, AccountId, Rejection, RejectionKind};
 
+use super::People;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
-use crate::{State, rejection};
+use crate::rejection;
 
-impl State {
+impl People<'_> {
     /// The person with any spelling of the address in the principal `name`.
-    pub(crate) fn find_user(&self, name: &str) -> User {
-        if !self.has(Feature::People) {
+    pub(crate) fn find_user(self, name: &str) -> User {
+        if !self.entry.has(Feature::People) {
             return self.find_user_at_level_4(name);
         }
         let Some(email) = UserName::address_in(name) else { return User::default() };
 
-        let accounts = self.linked_accounts(self.accounts_with_address(email));
+        let accounts =
+            self.accounts().linked_accounts(self.accounts().accounts_with_address(email));
         self.user_with(accounts, [name.to_owned()])
     }
 
     /// As `find_user`, but `name` can also be a login name, an alias, a user ID or
     /// `CONNECTOR:USER_ID`. Rejects a name that several people have.
-    pub fn find_person(&self, name: &str) -> Result<User, Rejection> {
+    pub fn find_person(self, name: &str) -> Result<User, Rejection> {
         let by_address = self.find_user(name);
         let login_name = UserName::address_in(name).unwrap_or(name);
-        if by_address.is_known || !self.has(Feature::People) {
+        if by_address.is_known || !self.entry.has(Feature::People) {
             return Ok(by_address);
         }
 
-        let candidates = self.accounts_with_login_name(login_name);
+        let candidates = self.accounts().accounts_with_login_name(login_name);
         let Some(first) = candidates.first() else { return Ok(by_address) };
         // A name with `@` is an alias of the address. The user could log in with it later, so it
         // counts as one of their principals. A plain login name is no principal.
         let alias = login_name.contains('@').then(|| name.to_owned());
-        let person = self.user_with(self.linked_accounts(vec![first]), alias);
+        let person = self.user_with(self.accounts().linked_accounts(vec![first]), alias);
         if let Some(other) =
             candidates.iter().find(|it| !person.has_account(AccountRef::of_row(it)))
         {
@@ -53,15 +55,18 @@ impl State {
     /// The user who has these accounts. The names of the user are the `given` principals and the
     /// addresses of the accounts, each in all known spellings.
     pub(crate) fn user_with(
-        &self,
+        self,
         accounts: Vec<AccountId>,
         given: impl IntoIterator<Item = String>,
     ) -> User {
         let mut user =
             User { is_known: !accounts.is_empty(), accounts, names: given.into_iter().collect() };
-        for address in self.accounts_of(&user).into_iter().flat_map(|account| &account.addresses) {
+        for address in
+            self.accounts().accounts_of(&user).into_iter().flat_map(|account| &account.addresses)
+        {
             // An unverified address counts only if no account holds it.
-            let belongs_to_user = address.is_verified || self.holders_of(&address.email).is_empty();
+            let belongs_to_user =
+                address.is_verified || self.accounts().holders_of(&address.email).is_empty();
             if belongs_to_user && !address.is_passed_on && !address.email.is_empty() {
                 user.names.insert(UserName::of_address(&address.email).into_principal());
             }
@@ -76,7 +81,7 @@ impl State {
     }
 
     /// The spellings of these names that have a token, a finished login, or a record of a login.
-    fn spellings_with_logins(&self, names: &BTreeSet<String>) -> Vec<String> {
+    fn spellings_with_logins(self, names: &BTreeSet<String>) -> Vec<String> {
         let folded: BTreeSet<String> = names.iter().map(|name| UserName::folded(name)).collect();
         let mut spellings: Vec<&str> = self.auth.logins.finished_subjects().collect();
         spellings.retain(|name| folded.contains(&UserName::folded(name)));

@@ -9,6 +9,7 @@ use crate::State;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::directory::Directories;
 use crate::identity::{IdentityState, config};
 use crate::level::Feature;
 
@@ -28,6 +29,7 @@ impl ReplicatedCommand for DeleteIdentity {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.identity = IdentityState::default();
+        state.directories = Directories::default();
         state.management.clusters.unlink_all();
         Ok(DONE)
     }
@@ -54,10 +56,10 @@ impl ReplicatedCommand for BootstrapIdentity {
         let clients = identity.clients.with_upserted(&self.clients)?;
 
         for connector in self.connectors.iter().flat_map(|given| &given.connectors) {
-            state.free_connector_id(&connector.id);
+            state.login_handler().free_connector_id(&connector.id);
         }
         for client in self.clients.iter().filter_map(|given| given.client.as_ref()) {
-            state.free_client_id(&client.id);
+            state.login_handler().free_client_id(&client.id);
         }
 
         let identity = &mut state.identity;
@@ -71,7 +73,7 @@ impl ReplicatedCommand for BootstrapIdentity {
 
         // The new list may lack a connector. Its logins end, except at lower levels.
         if state.has(Feature::Accounts) {
-            state.end_logins_without_client_or_connector();
+            state.login_handler().end_logins_without_client_or_connector();
         }
         Ok(DONE)
     }

@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 
 use muster_log::{Account, Grant, Person};
 
+use super::LoginHandler;
 use crate::directory::findings::is_absent;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address, note_first_uses};
 use crate::level::Feature;
 use crate::texts::sanitized;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, limits};
 
 /// Where the claims in a grant come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,14 +26,14 @@ pub(crate) enum ClaimsSource {
     Stored,
 }
 
-impl State {
+impl LoginHandler<'_> {
     /// Makes a grant and its account agree. Claims from the identity provider update the account.
     /// If the account has newer groups than the grant, the grant is corrected first.
     pub(super) fn reconcile_claims(&mut self, grant: &mut Grant, source: ClaimsSource) {
-        if !self.has(Feature::People) {
+        if !self.entry.has(Feature::People) {
             return self.reconcile_claims_at_level_4(grant, source);
         }
-        let mut account = self.account_or_new(AccountRef::of_grant(grant));
+        let mut account = self.accounts().account_or_new(AccountRef::of_grant(grant));
         let source = self.merge_claims(grant, source, &mut account);
         let Some(person) = &grant.person else { return };
 
@@ -45,15 +46,15 @@ impl State {
                 account.last_removal = None;
             }
         }
-        if self.has_groups(grant) && self.is_for_cluster(&grant.client_id, &grant.scopes) {
-            account.set_cluster_login(self.time);
+        if self.has_groups(grant) && self.people().is_for_cluster(&grant.client_id, &grant.scopes) {
+            account.set_cluster_login(self.entry.time);
         }
         self.store_account(account, &person.directory_server);
     }
 
     /// A SAML assertion has the groups even if the application has not asked for them.
     fn has_groups(&self, grant: &Grant) -> bool {
-        self.is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups")
+        self.accounts().is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups")
     }
 
     /// Gives the grant and the account the newest groups, and the account the grant's address.
@@ -74,20 +75,20 @@ impl State {
             source = reconcile_groups(person, source, account, version);
         }
         if source == ClaimsSource::Provider || account.addresses.is_empty() {
-            add_address(account, &person.email, person.email_verified, self.time);
+            add_address(account, &person.email, person.email_verified, self.entry.time);
         }
         if source == ClaimsSource::Stored {
             return source;
         }
 
-        person.set_claimed(self.time);
+        person.set_claimed(self.entry.time);
         account.is_refused = false;
         account.refusal_reason.clear();
         if has_groups {
-            self.keep_lost_groups(AccountRef::of_row(account), requested);
+            self.directory_handler().keep_lost_groups(AccountRef::of_row(account), requested);
             account.groups.clone_from(&person.groups);
             account.set_asserted(person.asserted());
-            account.set_claimed(self.time);
+            account.set_claimed(self.entry.time);
             account.connector_version = version;
         }
         source
@@ -95,14 +96,14 @@ impl State {
 
     /// Stores the account of a login, and tells its directory what it has gained and displaced.
     fn store_account(&mut self, mut account: Account, directory_server: &str) {
-        if !self.has(Feature::DirectoryCoverage) {
+        if !self.entry.has(Feature::DirectoryCoverage) {
             return self.store_account_at_level_5(account);
         }
         let removed_groups = self.removed_groups(&account);
-        let before = self.stored_account(AccountRef::of_row(&account));
+        let before = self.accounts().stored_account(AccountRef::of_row(&account));
         if before.is_none_or(|before| has_gained(before, &account)) {
-            account.set_gained(self.time);
-            if self.has(Feature::ExactIdentities) {
+            account.set_gained(self.entry.time);
+            if self.entry.has(Feature::ExactIdentities) {
                 account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
             }
         }
@@ -114,19 +115,20 @@ impl State {
         }
 
         for address in &account.addresses {
-            self.replace_reported_account(AccountRef::of_row(&account).connector, &address.email);
+            self.directory_handler()
+                .replace_reported_account(AccountRef::of_row(&account).connector, &address.email);
         }
         self.store_and_derive(account, &removed_groups);
 
         displaced.extend(self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX));
         for account in &displaced {
-            self.note_displaced(account);
+            self.directory_handler().note_displaced(account);
         }
     }
 
     /// The groups that the stored account has, and its `changed` copy lacks.
     pub(crate) fn removed_groups(&self, changed: &Account) -> BTreeSet<String> {
-        let stored = self.stored_account(AccountRef::of_row(changed));
+        let stored = self.accounts().stored_account(AccountRef::of_row(changed));
         let mut removed: BTreeSet<String> =
             stored.iter().flat_map(|it| &it.groups).cloned().collect();
         for group in &changed.groups {
@@ -145,11 +147,11 @@ impl State {
         self.identity.sign_ins.accounts.set(account.clone());
 
         for address in &account.addresses {
-            self.hand_over_address(&address.email);
+            self.people_handler().hand_over_address(&address.email);
         }
-        self.note_login(&account);
-        self.link_to_scim_user(&account);
-        self.derive_groups(AccountRef::of_row(&account), removed_groups);
+        self.people_handler().note_login(&account);
+        self.directory_handler().link_to_scim_user(&account);
+        self.people_handler().derive_groups(AccountRef::of_row(&account), removed_groups);
     }
 }
 

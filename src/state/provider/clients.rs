@@ -72,7 +72,7 @@ impl ReplicatedCommand for CreateClient {
         };
 
         let secret_sealed = client.secret_sealed.clone();
-        state.free_client_id(&client.id);
+        state.login_handler().free_client_id(&client.id);
         state.identity.clients.set(client);
         Ok(reply::Kind::ClientCreated(ClientCreated { secret_sealed }))
     }
@@ -98,7 +98,7 @@ impl ReplicatedCommand for DeleteClient {
         }
         // The ID stays linked to its cluster, because Pachyderm's chart deletes and creates the
         // client at each start of pachd.
-        state.end_logins_without_client_or_connector();
+        state.login_handler().end_logins_without_client_or_connector();
         Ok(DONE)
     }
 }

@@ -53,7 +53,7 @@ impl ReplicatedCommand for IssueCode {
         check_not_locked(state, grant)?;
         let source = claims_source(self, state, grant);
         if source == ClaimsSource::Stored {
-            state.check_stored_claims(grant)?;
+            state.accounts().check_stored_claims(grant)?;
         }
         if !identity.has_client_and_connector(grant) {
             return Err(grant_invalid("login"));
@@ -73,7 +73,7 @@ impl ReplicatedCommand for IssueCode {
         state.identity.codes.make_room(now)?;
 
         let mut grant = grant.clone();
-        state.reconcile_claims(&mut grant, source);
+        state.login_handler().reconcile_claims(&mut grant, source);
         let code = CodeRecord {
             digest: self.code_digest.clone(),
             grant: Some(grant.clone()),
@@ -85,11 +85,11 @@ impl ReplicatedCommand for IssueCode {
         state.identity.codes.set(digest, code);
 
         if let Some(session) = session {
-            state.store_session(session);
+            state.people_handler().store_session(session);
         }
         state.identity.sign_ins.device_logins.remove(&self.user_code);
         state.identity.clients.record_login(&grant.client_id);
-        state.record_user_at_level_4(&grant, source);
+        state.people_handler().record_user_at_level_4(&grant, source);
         Ok(DONE)
     }
 }
@@ -98,7 +98,8 @@ impl ReplicatedCommand for IssueCode {
 pub(super) fn check_not_locked(state: &State, grant: &Grant) -> Result<(), Rejection> {
     let locks = state.management.locks();
     locks.require_unlocked(&user_of(grant))?;
-    if locks.is_account_locked(AccountRef::of_grant(grant)) || state.is_first_login_of_leaver(grant)
+    if locks.is_account_locked(AccountRef::of_grant(grant))
+        || state.directory_view().is_first_login_of_leaver(grant)
     {
         return Err(rejection::new(RejectionKind::UserLocked));
     }
@@ -109,7 +110,7 @@ pub(super) fn check_not_locked(state: &State, grant: &Grant) -> Result<(), Rejec
 /// can refresh them. In every other login, the user has just come from the connector.
 fn claims_source(command: &IssueCode, state: &State, grant: &Grant) -> ClaimsSource {
     let resumes_session = !grant.session_id.is_empty() && command.session.is_none();
-    if resumes_session && !state.refresh_asks_provider(grant) {
+    if resumes_session && !state.accounts().refresh_asks_provider(grant) {
         ClaimsSource::Stored
     } else {
         ClaimsSource::Provider

@@ -44,7 +44,7 @@ impl ReplicatedCommand for CreateConnector {
         }
         check_capacity(connectors)?;
 
-        state.free_connector_id(&connector.id);
+        state.login_handler().free_connector_id(&connector.id);
         state.identity.connectors.set(connector.clone());
         Ok(DONE)
     }
@@ -89,7 +89,7 @@ impl ReplicatedCommand for DeleteConnector {
         connectors.require(&self.id)?;
 
         connectors.by_id.remove(self.id.as_str());
-        state.end_logins_without_client_or_connector();
+        state.login_handler().end_logins_without_client_or_connector();
         Ok(DONE)
     }
 }

@@ -75,7 +75,7 @@ impl ReplicatedCommand for RedeemCode {
         check_first_use(self, state, &code, &id)?;
 
         if let Some(grant) = &mut code.grant {
-            state.reconcile_claims(grant, ClaimsSource::Stored);
+            state.login_handler().reconcile_claims(grant, ClaimsSource::Stored);
         }
         let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
         let code =
@@ -166,7 +166,7 @@ fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
 /// Records that an ID token will be signed for the code. Returns the reply from which the proposing
 /// replica makes the tokens.
 fn record_token_and_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
-    state.record_redeemed_code(code);
+    state.people_handler().record_redeemed_code(code);
     // The first refresh token has generation 1, and 0 means that there is none.
     let generation = u64::from(code.has_refresh);
     reply::Kind::Granted(Granted { grant: code.grant.clone(), grant_id, generation })
@@ -227,14 +227,15 @@ impl ReplicatedCommand for RefreshGrant {
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
 
-        let has_asked_provider = self.person.is_some() && state.refresh_asks_provider(&grant);
+        let has_asked_provider =
+            self.person.is_some() && state.accounts().refresh_asks_provider(&grant);
         if !has_asked_provider && !is_retry {
-            state.check_stored_claims(&grant)?;
+            state.accounts().check_stored_claims(&grant)?;
         }
 
         let source = if has_asked_provider { ClaimsSource::Provider } else { ClaimsSource::Stored };
-        state.reconcile_claims(&mut grant, source);
-        state.record_id_token(&grant);
+        state.login_handler().reconcile_claims(&mut grant, source);
+        state.people_handler().record_id_token(&grant);
         if !is_retry {
             family.lease = Bytes::new();
             family.set_lease_ends(None);
@@ -246,7 +247,7 @@ impl ReplicatedCommand for RefreshGrant {
         let generation = family.generation;
         state.identity.refresh_tokens.set(family);
         if self.person.is_some() {
-            state.record_user_at_level_4(&grant, source);
+            state.people_handler().record_user_at_level_4(&grant, source);
         }
 
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
@@ -340,7 +341,7 @@ impl ReplicatedCommand for ForgetGrants {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.identity.delete_expired(state.time);
-        state.end_batch_of_orphans();
+        state.login_handler().end_batch_of_orphans();
         // These notices were delivered, or their applications no longer want them.
         for id in &self.logout_notices {
             state.identity.sign_ins.logout_notices.remove(id);

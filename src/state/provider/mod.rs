@@ -16,3 +16,60 @@ mod grants;
 mod orphans;
 mod refusals;
 pub(crate) mod totp;
+
+use crate::audit::AuditLog;
+use crate::auth::AuthState;
+use crate::directory::{Directories, DirectoryHandler};
+use crate::events::EventLog;
+use crate::identity::{Accounts, IdentityState};
+use crate::level::AppliedEntry;
+use crate::management::Management;
+use crate::people::{People, PeopleHandler};
+
+/// Stores what a login says about its user, and ends the logins of deleted clients and connectors.
+pub(crate) struct LoginHandler<'a> {
+    pub(crate) entry: AppliedEntry,
+    pub(crate) auth: &'a mut AuthState,
+    pub(crate) audit: &'a mut AuditLog,
+    pub(crate) events: &'a mut EventLog,
+    pub(crate) identity: &'a mut IdentityState,
+    pub(crate) management: &'a mut Management,
+    pub(crate) directories: &'a mut Directories,
+}
+
+impl LoginHandler<'_> {
+    pub(crate) fn accounts(&self) -> Accounts<'_> {
+        Accounts { entry: self.entry, identity: self.identity }
+    }
+
+    pub(crate) fn people(&self) -> People<'_> {
+        People {
+            entry: self.entry,
+            auth: self.auth,
+            identity: self.identity,
+            management: self.management,
+        }
+    }
+
+    pub(crate) fn people_handler(&mut self) -> PeopleHandler<'_> {
+        PeopleHandler {
+            entry: self.entry,
+            auth: self.auth,
+            events: self.events,
+            identity: self.identity,
+            management: self.management,
+        }
+    }
+
+    pub(crate) fn directory_handler(&mut self) -> DirectoryHandler<'_> {
+        DirectoryHandler {
+            entry: self.entry,
+            auth: self.auth,
+            audit: self.audit,
+            events: self.events,
+            identity: self.identity,
+            management: self.management,
+            directories: self.directories,
+        }
+    }
+}

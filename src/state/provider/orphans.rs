@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::LoginHandler;
 use crate::identity::IdentityState;
 use crate::identity::grants::grant_id_of;
 use crate::identity::row_index::GrantIndex;
@@ -55,14 +56,16 @@ impl State {
         let is_empty = sessions.is_empty() && families.is_empty() && codes.is_empty();
         !is_empty
     }
+}
 
+impl LoginHandler<'_> {
     /// Runs after a command that may have deleted a client or a connector.
     pub(super) fn end_logins_without_client_or_connector(&mut self) {
-        if !self.has(Feature::OrphanedLogins) {
+        if !self.entry.has(Feature::OrphanedLogins) {
             return self.end_orphans_at_level_5();
         }
 
-        self.forget_directories_of_deleted_connectors();
+        self.directory_handler().forget_directories_of_deleted_connectors();
         self.end_batch_of_orphans();
     }
 
@@ -96,19 +99,19 @@ impl State {
 
     /// Also deletes the codes and the expired sessions, so that the next batch does not meet them.
     fn end_orphans(&mut self, orphans: &Orphans) {
-        if !self.has(Feature::OrphanedLogins) {
+        if !self.entry.has(Feature::OrphanedLogins) {
             return;
         }
 
         for id in &orphans.sessions {
-            self.end_access(Scope::Browser(id));
+            self.people_handler().end_access(Scope::Browser(id));
             self.identity.sign_ins.sessions.remove(id);
         }
         for id in &orphans.families {
-            self.identity.revoke_grant(id, self.time);
+            self.identity.revoke_grant(id, self.entry.time);
         }
         for digest in &orphans.codes {
-            self.identity.revoke_grant(&grant_id_of(digest), self.time);
+            self.identity.revoke_grant(&grant_id_of(digest), self.entry.time);
             self.identity.codes.remove(digest);
         }
     }

@@ -9,7 +9,6 @@ use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
-use crate::people::sessions::expire_sessions;
 use crate::texts::sanitized;
 use crate::{State, limits};
 
@@ -44,14 +43,16 @@ impl ReplicatedCommand for RecordRefusal {
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
-        state.extend_lock(&UserName::of_address(&self.email).into_principal(), key.to_id());
+        state
+            .directory_handler()
+            .extend_lock(&UserName::of_address(&self.email).into_principal(), key.to_id());
 
-        let mut account = state.account_or_new(key);
+        let mut account = state.accounts().account_or_new(key);
         if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
             account.refused_address.clone_from(&self.email);
         }
         let emails = account.addresses.iter().map(|address| &address.email).chain([&self.email]);
-        expire_sessions(state, key, emails);
+        state.people_handler().expire_sessions(key, emails);
 
         // A user who has never logged in gets no account, which could displace another account.
         let has_logged_in = !account.addresses.is_empty();

@@ -190,13 +190,14 @@ impl ReplicatedCommand for ResetTotp {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::OneTimeCodes)?;
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
-        let person = state.find_person(&self.user)?;
+        let person = state.people().find_person(&self.user)?;
 
         // The address is all that remains after the clean-up of an idle account. A former address may mean
         // its new owner, so it must not open the account of the previous one to a new enrollment.
         let given = UserName::without_prefix(&self.user);
         let mut names = vec![given.to_owned()];
-        for account in state.accounts_of(&person).into_iter().filter(|it| !has_given_up(it, given))
+        for account in
+            state.accounts().accounts_of(&person).into_iter().filter(|it| !has_given_up(it, given))
         {
             names.push(account.id.clone());
             names.extend(
@@ -213,7 +214,7 @@ impl ReplicatedCommand for ResetTotp {
         for id in &ids {
             table.remove(id);
         }
-        let ended = state.end_access(Scope::AllSessions(&person));
+        let ended = state.people_handler().end_access(Scope::AllSessions(&person));
         Ok(reply::Kind::SessionsEnded(SessionsEnded {
             number: ended.sessions,
             tokens: ended.tokens,

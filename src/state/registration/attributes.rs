@@ -76,13 +76,14 @@ impl ReplicatedCommand for SetClusterAttributes {
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
             let mut attributes = change.apply_to(cluster, &state.fleet)?;
-            state.fleet.monitoring.apply_silence_fields(
-                self,
-                caller.name(),
+            state.evaluator().apply_silence_fields(self, caller.name(), cluster, &mut attributes);
+            changes_policies |= state.management.check_policy_selection(
+                &state.auth,
+                caller,
+                id,
                 cluster,
-                &mut attributes,
-            );
-            changes_policies |= state.check_policy_selection(caller, id, cluster, &attributes)?;
+                &attributes,
+            )?;
 
             // Consecutive clusters with equal attributes share one allocation.
             let attributes = match changed.last() {
@@ -94,10 +95,10 @@ impl ReplicatedCommand for SetClusterAttributes {
 
         let description = describe_change(self, state.time);
         if self.maintenance_until().is_some() {
-            state.fleet.record_silences(&changed, caller.name());
+            state.monitor().record_silences(&changed, caller.name());
         }
         for (id, attributes) in changed {
-            state.fleet.set_attributes(id, attributes, caller.name(), &description);
+            state.monitor().set_attributes(id, attributes, caller.name(), &description);
         }
         if changes_policies {
             state.management.next_revision(state.time);

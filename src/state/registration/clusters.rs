@@ -66,7 +66,7 @@ impl ReplicatedCommand for AddCluster {
         if state.is_repeated_own_registration(self) {
             return state.repeat_own_registration(self).map(|()| DONE);
         }
-        let State { fleet, licensing, enterprise, time, .. } = state;
+        let State { fleet, licensing, enterprise, time, .. } = &*state;
         let license = licensing.require_active(*time)?;
         let secret = check_registration(self)?;
         if fleet.get(&self.id).is_some() {
@@ -83,11 +83,11 @@ impl ReplicatedCommand for AddCluster {
         }
 
         let mut cluster = Cluster::new(self, secret, *time);
-        if self.by_agent && fleet.monitoring.has(Feature::AgentBesidePachd) {
+        if self.by_agent && state.has(Feature::AgentBesidePachd) {
             cluster.secret = NO_SECRET;
             cluster.set_agent_secret(secret);
         }
-        fleet.register(&self.id, cluster, caller);
+        state.monitor().register(&self.id, cluster, caller);
         Ok(DONE)
     }
 
@@ -172,7 +172,7 @@ impl ReplicatedCommand for UpdateCluster {
             state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
         let is_other_agent = self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it));
         if is_other_agent {
-            state.check_removal_of_agent(caller, &id)?;
+            state.management.check_removal_of_agent(&state.auth, caller, &id)?;
         }
 
         let entry = state.entry();
@@ -183,10 +183,16 @@ impl ReplicatedCommand for UpdateCluster {
             }
         });
         if is_other_agent {
-            state.supersede_report(&id);
+            state.agent_handler().supersede_report(&id);
         }
         let change = self.audited_change(state);
-        state.fleet.record_update(&id, caller.name(), &change.unwrap_or_default());
+        state.events.record_update(
+            state.entry(),
+            &state.fleet,
+            &id,
+            caller.name(),
+            &change.unwrap_or_default(),
+        );
         Ok(DONE)
     }
 
@@ -221,10 +227,10 @@ impl ReplicatedCommand for DeleteCluster {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        state.check_removal_of_agent(caller, &self.id)?;
+        state.management.check_removal_of_agent(&state.auth, caller, &self.id)?;
 
-        state.fleet.delete(&self.id, state.time, caller);
-        state.remove_managed(&self.id);
+        state.monitor().delete(&self.id, caller);
+        state.agent_handler().remove_managed(&self.id);
         Ok(DONE)
     }
 
@@ -243,9 +249,9 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.licensing.remove();
-        state.fleet.delete_all(state.time, caller);
+        state.monitor().delete_all(caller);
         for row in state.management.clusters.clone().iter() {
-            state.remove_managed(&row.id);
+            state.agent_handler().remove_managed(&row.id);
         }
         Ok(DONE)
     }

@@ -159,7 +159,7 @@ impl Enrollment<'_> {
         if self.token.is_some() || knows_pachd_secret {
             return Ok(());
         }
-        state.require_permissions(&self.caller, &[Permission::ClusterModifyBindings])
+        state.auth.require_if_on(&self.caller, &[Permission::ClusterModifyBindings])
     }
 
     /// Checks the enrollment token and counts its use. Without a token, checks the caller's permissions.
@@ -183,7 +183,7 @@ impl Enrollment<'_> {
             ]);
         }
         permissions.push(Permission::ClusterLicenseUpdateCluster);
-        state.require_permissions(&self.caller, &permissions)
+        state.auth.require_if_on(&self.caller, &permissions)
     }
 
     fn has_agent_secret(&self, state: &State) -> bool {
@@ -216,7 +216,7 @@ impl Enrollment<'_> {
         let row = state.management.clusters.get(&self.command.id);
         if is_unattended
             && self.has_agent_secret(state)
-            && row.is_some_and(|row| state.has_second_agent(row, state.time))
+            && row.is_some_and(|row| state.agents().has_second_agent(row, state.time))
         {
             let reason = "two agents report with the same credentials";
             return Err(rejection::with_subject(RejectionKind::EnrollmentOfOtherCluster, reason));
@@ -323,7 +323,7 @@ impl Enrollment<'_> {
         }
 
         let now = state.time;
-        state.modify_managed(id, |cluster| {
+        state.agent_handler().modify_managed(id, |cluster| {
             if !self.command.by_agent {
                 cluster.enrollment_token_id = self.token_id();
             }
@@ -365,7 +365,7 @@ impl Enrollment<'_> {
         }
 
         if !update.cluster_deployment_id.is_empty() {
-            state.supersede_report(id);
+            state.agent_handler().supersede_report(id);
         }
         if !cluster.is_agent_secret(&self.agent_secret) {
             self.replace_agent_secret(state)?;
@@ -375,13 +375,19 @@ impl Enrollment<'_> {
 
     fn replace_agent_secret(&self, state: &mut State) -> Result<(), Rejection> {
         let id = &self.command.id;
-        state.supersede_report(id);
+        state.agent_handler().supersede_report(id);
         if self.token.is_none() {
-            state.check_removal_of_agent(&self.caller, id)?;
+            state.management.check_removal_of_agent(&state.auth, &self.caller, id)?;
         }
 
         state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
-        state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
+        state.events.record_update(
+            state.entry(),
+            &state.fleet,
+            id,
+            self.caller.name(),
+            "sets the secret of its agent",
+        );
         Ok(())
     }
 
@@ -463,7 +469,13 @@ impl Enrollment<'_> {
 
         let selection_differs = state.management.policies.selection_differs(id, old, &new);
         if self.token.is_none() {
-            state.check_policy_selection(&self.caller, id, cluster, &new)?;
+            state.management.check_policy_selection(
+                &state.auth,
+                &self.caller,
+                id,
+                cluster,
+                &new,
+            )?;
         } else if let AttributeSource::Caller { token_change } = source
             && (selection_differs || contradict(token_change, change))
         {
@@ -475,7 +487,7 @@ impl Enrollment<'_> {
             state.management.next_revision(state.time);
         }
         let description = describe_change(change, state.time);
-        state.fleet.set_attributes(id, Arc::new(new), self.caller.name(), &description);
+        state.monitor().set_attributes(id, Arc::new(new), self.caller.name(), &description);
         Ok(())
     }
 
@@ -503,9 +515,9 @@ impl Enrollment<'_> {
             state.management.clusters.unlink(&client.id);
         }
 
-        state.modify_managed(id, |cluster| cluster.clients = linked_ids);
+        state.agent_handler().modify_managed(id, |cluster| cluster.clients = linked_ids);
         if !clients.is_empty() {
-            state.note_current_issuer(id);
+            state.agent_handler().note_current_issuer(id);
         }
         Ok(())
     }

@@ -190,7 +190,6 @@ impl ReplicatedCommand for BootstrapEnterprise {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let State { fleet, licensing, enterprise, time, .. } = state;
         let license = validated(self.license.as_ref())?;
         let cluster = self.cluster.as_ref();
         let cluster = cluster
@@ -198,17 +197,17 @@ impl ReplicatedCommand for BootstrapEnterprise {
         let secret = check_registration(cluster)?;
         limits::check_text("license_server", &self.license_server, limits::TEXT_BYTES_MAX)?;
 
-        let license = match licensing.record() {
+        let license = match state.licensing.record() {
             Some(stored) if **stored == license => Arc::clone(stored),
             _ => Arc::new(license),
         };
-        licensing.set(Arc::clone(&license));
-        upsert(fleet, *time, cluster, secret, &Principal::Unauthenticated);
-        let last_heartbeat = match enterprise.registration() {
+        state.licensing.set(Arc::clone(&license));
+        upsert(&mut state.monitor(), cluster, secret, &Principal::Unauthenticated);
+        let last_heartbeat = match state.enterprise.registration() {
             Some(registration) if registration.id == cluster.id => registration.last_heartbeat,
             _ => LogTime::NEVER,
         };
-        enterprise.set(LicenseRegistration {
+        state.enterprise.set(LicenseRegistration {
             license_server: self.license_server.clone(),
             id: cluster.id.clone(),
             last_heartbeat,

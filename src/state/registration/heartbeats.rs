@@ -52,17 +52,20 @@ fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     let now = state.time;
     let listed_before = state.quarantine.len();
     if !state.quarantine.record_unknown(&heartbeat.id, now) {
-        state.fleet.record_rejected_secret(heartbeat, now);
+        state.monitor().record_rejected_secret(heartbeat, now);
         return BeatOutcome::IdOrSecretInvalid;
     }
 
     // The sender is not authenticated, so the ID can be any text.
     if state.quarantine.len() > listed_before && check_visible("id", &heartbeat.id).is_ok() {
-        state.fleet.monitoring.record_event(FleetEvent {
-            kind: FleetEventKind::UnknownClusterHeartbeat.into(),
-            subject: heartbeat.id.clone(),
-            ..FleetEvent::default()
-        });
+        state.events.record(
+            state.entry(),
+            FleetEvent {
+                kind: FleetEventKind::UnknownClusterHeartbeat.into(),
+                subject: heartbeat.id.clone(),
+                ..FleetEvent::default()
+            },
+        );
     }
     BeatOutcome::Quarantined
 }
@@ -83,5 +86,5 @@ pub(crate) fn record_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutco
         return BeatOutcome::FieldInvalid;
     };
     let has_license = state.licensing.record().is_some();
-    state.fleet.store_heartbeat(heartbeat, &secret, has_license)
+    state.monitor().store_heartbeat(heartbeat, &secret, has_license)
 }

@@ -35,11 +35,14 @@ impl ReplicatedCommand for ActivateLicense {
         if repairs {
             state.repair_own_registration(caller);
         }
-        state.fleet.monitoring.record_event(FleetEvent {
-            kind: FleetEventKind::LicenseChanged.into(),
-            principal: caller.name().to_owned(),
-            ..FleetEvent::default()
-        });
+        state.events.record(
+            state.entry(),
+            FleetEvent {
+                kind: FleetEventKind::LicenseChanged.into(),
+                principal: caller.name().to_owned(),
+                ..FleetEvent::default()
+            },
+        );
         Ok(reply::Kind::LicenseActivated(LicenseActivated { expires }))
     }
 

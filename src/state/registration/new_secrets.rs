@@ -28,7 +28,7 @@ impl ReplicatedCommand for SubmitSecrets {
 
     fn audited_user(&self, state: &State) -> Option<String> {
         let secret = secret::read("agent_secret_digest", &self.agent_secret_digest).ok()?;
-        state.authenticate_agent(&self.id, &secret).ok().map(|_| agent_name(&self.id))
+        state.agents().authenticate_agent(&self.id, &secret).ok().map(|_| agent_name(&self.id))
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -40,9 +40,11 @@ impl ReplicatedCommand for SubmitSecrets {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
-        let cluster = state.authenticate_agent(&self.id, &agent_secret)?;
+        let cluster = state.agents().authenticate_agent(&self.id, &agent_secret)?;
 
-        let Some(mut rotation) = state.unfinished_rotation(&self.id, self.rotation).cloned() else {
+        let Some(mut rotation) =
+            state.agents().unfinished_rotation(&self.id, self.rotation).cloned()
+        else {
             return Err(rejection::new(RejectionKind::RotationNotRequested));
         };
         // An agent that shares the secret of pachd would lock itself out by replacing that secret.
@@ -71,7 +73,7 @@ impl ReplicatedCommand for SubmitSecrets {
             rotation.clients = sorted_distinct(rotation.clients.iter().chain([&self.client_id]));
         }
 
-        next.modify_managed(&self.id, |cluster| cluster.rotation = Some(rotation));
+        next.agent_handler().modify_managed(&self.id, |cluster| cluster.rotation = Some(rotation));
         *state = next;
         Ok(DONE)
     }

@@ -8,8 +8,9 @@ use muster_log::{AddCluster, Rejection};
 use super::clusters::check_registration;
 use crate::State;
 use crate::auth::principal::Principal;
-use crate::fleet::{Cluster, Fleet, OWN_ID};
+use crate::fleet::{Cluster, OWN_ID};
 use crate::level::Feature;
+use crate::monitoring::Monitor;
 use crate::secret::Digest;
 use crate::time::LogTime;
 
@@ -45,7 +46,7 @@ impl State {
             self.enterprise.registration().filter(|own| own.id == command.id && !own.is_remote());
         let is_valid =
             registration.is_some_and(|own| self.fleet.accepts_secret(&own.id, &own.secret, now));
-        upsert(&mut self.fleet, now, command, secret, &Principal::Unauthenticated);
+        upsert(&mut self.monitor(), command, secret, &Principal::Unauthenticated);
         if is_valid && let Some(own) = self.enterprise.registration_mut() {
             own.secret = secret;
         }
@@ -73,22 +74,24 @@ impl State {
             enterprise_server: true,
             ..AddCluster::default()
         };
-        upsert(&mut self.fleet, self.time, &entry, own.secret, caller);
+
         own.license = self.licensing.record().cloned();
         own.last_heartbeat = LogTime::NEVER;
+        let secret = own.secret;
+        upsert(&mut self.monitor(), &entry, secret, caller);
     }
 }
 
 /// Registers the server itself or updates its entry; requires no active license.
 pub(crate) fn upsert(
-    fleet: &mut Fleet,
-    now: LogTime,
+    monitor: &mut Monitor<'_>,
     command: &AddCluster,
     secret: Digest,
     caller: &Principal,
 ) {
-    match fleet.clusters.get_mut(command.id.as_str()) {
-        None => fleet.register(&command.id, Cluster::new(command, secret, now), caller),
+    let entry = monitor.entry;
+    match monitor.fleet.clusters.get_mut(command.id.as_str()) {
+        None => monitor.register(&command.id, Cluster::new(command, secret, entry.time), caller),
         Some(cluster) => {
             let mut next = Cluster::clone(cluster);
             next.set_addresses(
@@ -96,7 +99,7 @@ pub(crate) fn upsert(
                 &command.user_address,
                 &command.cluster_deployment_id,
             );
-            next.change_secret(secret, fleet.monitoring.entry());
+            next.change_secret(secret, entry);
             if next != **cluster {
                 *cluster = Arc::new(next);
             }

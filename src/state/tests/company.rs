@@ -90,7 +90,8 @@ impl Company {
 
         let report = Some(SyncReport::default());
         let request = SyncRequest { id, secret: "a".to_owned(), report, ..SyncRequest::default() };
-        let record = self.state.sync_record(&request, ClientSecret::Unknown, self.state.time());
+        let record =
+            self.state.agents().sync_record(&request, ClientSecret::Unknown, self.state.time());
         self.apply(&internal(Kind::RecordSyncs(RecordSyncs { records: vec![record.unwrap()] })));
     }
 

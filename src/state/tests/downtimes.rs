@@ -71,7 +71,7 @@ fn an_extension_keeps_the_planned_time() {
 fn each_maintenance_has_one_start_and_one_end_in_the_events() {
     let events = |script: &str| -> Vec<_> {
         let state = run(script, 300).state;
-        let all = state.fleet().monitoring().events().after(0);
+        let all = state.events().after(0);
         all.map(|it| (it.kind(), it.time_us / MINUTE))
             .filter(|(kind, _)| [MaintenanceStarted, MaintenanceEnded].contains(kind))
             .collect()
@@ -100,7 +100,7 @@ fn an_outage_of_the_public_address_counts_if_the_clusters_confirm_it() {
             }
         }
         let replica = run(&lines.join("\n"), 19);
-        let periods = &replica.state.fleet().monitoring().own_timeline().unwrap().periods;
+        let periods = &replica.state.monitoring().own_timeline().unwrap().periods;
         periods.iter().map(|it| (it.start_us / MINUTE, it.end_us / MINUTE)).collect::<Vec<_>>()
     };
 

@@ -312,7 +312,7 @@ fn d08_heartbeats_without_a_license_change_nothing() {
     replica.run_line("add c1 grpc://c1:1650 secret=s");
     let mut records: Vec<_> = replica.state.records().collect();
     records.retain(|it| !matches!(it.kind, Some(muster_log::record::Kind::License(_))));
-    replica.state = muster_state::State::from_records(records).unwrap();
+    replica.state = State::from_records(records).unwrap();
     let before = replica.state.fleet().get("c1").cloned();
     assert_eq!(replica.run_line("heartbeat c1/s version=9.9.9"), "LICENSE_ABSENT license=None");
     assert_eq!(replica.state.fleet().get("c1").cloned(), before);

@@ -77,7 +77,7 @@ fn muting_resolves_an_incident_and_its_end_opens_a_new_one() {
     let expected =
         ["a Warning: 136 ClusterMissing, 140 IncidentResolved", "a Critical: 250 ClusterLost"];
     assert_eq!(timelines(&replica), expected);
-    let mut events = replica.state.fleet().monitoring().events().of_cluster("a");
+    let mut events = replica.state.events().of_cluster("a");
     assert!(events.any(|it| it.kind() == FleetEventKind::ClusterLost && it.suppressed == "muted"));
 }
 
@@ -199,14 +199,14 @@ fn disruptions_are_known_at_both_levels() {
 
 /// The events about maintenance with their minutes.
 fn maintenance_events(replica: &ScriptReplica) -> Vec<String> {
-    let events = replica.state.fleet().monitoring().events().after(0);
+    let events = replica.state.events().after(0);
     let events = events.filter(|it| kind_name(it.kind()).starts_with("Maintenance"));
     events.map(|it| format!("{} {}", it.time_us / 60_000_000, event_sentence(it))).collect()
 }
 
 fn is_in_maintenance(replica: &ScriptReplica, id: &str) -> bool {
     let (fleet, now) = (replica.state.fleet(), LogTime::from_micros(replica.now * 1_000_000));
-    fleet.monitoring().maintenance_end(fleet.get(id).unwrap(), now).is_some()
+    replica.state.evaluator().maintenance_end(fleet.get(id).unwrap(), now).is_some()
 }
 
 /// From minute 120 to 180, then every two hours.
@@ -228,7 +228,7 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_at_its_end() {
             format!("250 maintenance m of {of} ended"),
         ];
         assert_eq!(maintenance_events(&replica), events);
-        assert!(replica.state.fleet().monitoring().maintenance().get("m").is_none());
+        assert!(replica.state.monitoring().maintenance().get("m").is_none());
     }
 }
 
@@ -324,7 +324,7 @@ fn after_a_clock_reset_a_schedule_starts_again_and_a_date_stays() {
         replica.state.clone().with_clock_at(LogTime::from_micros(7_300_000_000)).unwrap();
     replica.now = 7300;
     evaluate(&mut replica, 2);
-    let windows = replica.state.fleet().monitoring().maintenance().iter().map(|it| &it.window);
+    let windows = replica.state.monitoring().maintenance().iter().map(|it| &it.window);
     let windows = windows.map(|it| (it.start_us / 1_000_000, it.end_us / 1_000_000, it.is_waiting));
     assert_eq!(windows.collect::<Vec<_>>(), [(90_000, 93_600, true), (7200, 10_800, false)]);
 }

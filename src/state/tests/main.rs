@@ -34,6 +34,7 @@ mod revocations;
 mod sign_ins;
 mod silences;
 mod snapshot;
+mod subjects;
 mod totp;
 mod years;
 

@@ -206,7 +206,7 @@ fn previous_secret_is_kept_for_a_limited_time() {
 #[test]
 fn new_receivers_get_the_open_incidents_that_match() {
     let mut replica = replica_with_events();
-    let events = replica.state.fleet().monitoring().events();
+    let events = replica.state.events();
     let notified = events.after(0).filter(|event| event.severity() != Severity::None);
     assert_eq!(notified.count(), 1);
     for line in [
@@ -227,7 +227,7 @@ fn new_receivers_get_the_open_incidents_that_match() {
 #[test]
 fn deliveries_are_recorded_and_retried() {
     let mut replica = replica_with_events();
-    let last = replica.state.fleet().monitoring().events().last();
+    let last = replica.state.events().last();
     let digest = replica.state.content_digest();
     check(
         &mut replica,

@@ -57,7 +57,7 @@ impl World {
 
     fn enforces_locks(&self) -> bool {
         let state = &self.replica.state;
-        state.conditions("c1", state.time()).unwrap().are_locks_applied()
+        state.agents().conditions("c1", state.time()).unwrap().are_locks_applied()
     }
 }
 
@@ -120,7 +120,8 @@ fn an_earlier_agent_is_believed_only_while_it_revokes() {
     world.run_line("user-lock user:a as=root");
     assert_eq!(world.pass(300, RUNNING), "");
     assert!(world.enforces_locks());
-    let conditions = world.replica.state.conditions("c1", world.replica.state.time()).unwrap().all;
+    let conditions =
+        world.replica.state.agents().conditions("c1", world.replica.state.time()).unwrap().all;
     let unknown = conditions
         .iter()
         .filter(|condition| matches!(condition.outcome, ConditionOutcome::Unknown(_)));

@@ -28,7 +28,7 @@ fn problems_open_and_end_incidents() {
          at=20 problems removed=one ended=all
          problems ended=unknown",
     );
-    let events = replica.state.fleet().monitoring().events().after(0);
+    let events = replica.state.events().after(0);
     let sentences: Vec<String> = events.map(|event| event_sentence(event)).collect();
     expect![[r#"
         replica a: repair it
@@ -65,7 +65,7 @@ fn the_state_of_a_comparison_outlasts_later_entries_for_some_seconds() {
 /// Delivers what is due a minute later with this result. Returns the messages as text.
 fn deliver(replica: &mut ScriptReplica, name: &str, result: &Result<(), SendError>) -> String {
     replica.now += 61;
-    let term = replica.state.fleet().monitoring().outages().term();
+    let term = replica.state.monitoring().outages().term();
     run(replica, &format!("evaluate term={term}"));
     let state = replica.state.clone();
     let receiver = state.receivers().get(name).unwrap();

@@ -23,7 +23,7 @@ fn openings(replica: &ScriptReplica) -> Vec<u64> {
 
 fn ends(state: &State) -> Vec<(String, u64)> {
     let fleet = state.fleet();
-    let silences = fleet.monitoring().immediate_silences(fleet.get("a").unwrap(), state.time());
+    let silences = state.evaluator().immediate_silences(fleet.get("a").unwrap(), state.time());
     silences.iter().map(|it| (it.name.clone(), it.end().as_seconds())).collect()
 }
 

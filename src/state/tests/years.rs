@@ -201,7 +201,7 @@ fn an_outage_of_muster_is_its_own_downtime_but_an_election_is_not() {
     }
 
     let state = State::from_records(replica.state.records()).unwrap();
-    let totals = state.fleet().monitoring().own_timeline().unwrap().totals(&(at(0)..at(735)));
+    let totals = state.monitoring().own_timeline().unwrap().totals(&(at(0)..at(735)));
     assert_eq!((totals.downtimes, totals.down), (1, Duration::from_mins(10)));
 }
 
@@ -212,7 +212,7 @@ fn musters_own_registration_counts_in_no_disruption() {
         script.extend([format!("\n1 add c{number} x secret=s\n1 heartbeat c{number}/s every=60")]);
     }
     let replica = monitored(&script, 6);
-    let mut events = replica.state.fleet().monitoring().events().after(0);
+    let mut events = replica.state.events().after(0);
     let start = events.find(|it| it.kind() == muster_log::FleetEventKind::FleetDisrupted).unwrap();
     assert_eq!((start.count, start.current.as_str()), (10, "10"));
 }

@@ -287,7 +287,7 @@ impl Group {
     }
 
     fn evaluate(&mut self, now: u64) {
-        let is_new_leader = self.state.fleet().monitoring().outages().term() != self.term;
+        let is_new_leader = self.state.monitoring().outages().term() != self.term;
         let clusters = self.schedule.take_due(&self.state, self.term, log_time(now));
         if is_new_leader || !clusters.is_empty() || now.is_multiple_of(REPORT_SECONDS) {
             let command = EvaluateFleet { term: self.term, clusters, ..EvaluateFleet::default() };

@@ -31,7 +31,7 @@ pub(super) fn print(seed: u64, level: u32) {
         was_down = world.is_muster_down(now);
 
         let scrape = json!({
-            "term": state.fleet().monitoring().outages().term(),
+            "term": state.monitoring().outages().term(),
             "is_critical": state.incidents().open().any(|it| it.severity() == Severity::Critical),
             "metrics": (!was_down).then(gauges::render),
         });

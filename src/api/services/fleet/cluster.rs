@@ -11,6 +11,7 @@ use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::tiers::{PRODUCTION, loss_severity};
 use muster_state::incidents::IncidentExt as _;
+use muster_state::level::Feature;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
@@ -35,14 +36,15 @@ pub(crate) fn fleet_cluster(
     cluster: &Cluster,
     now: LogTime,
 ) -> FleetCluster {
-    let monitoring = state.fleet().monitoring();
-    let absence = monitoring.absence(cluster);
-    let was_seen = cluster.last_heartbeat != LogTime::NEVER && monitoring.is_enabled();
+    let monitoring = state.monitoring();
+    let evaluator = state.evaluator();
+    let absence = evaluator.absence(cluster);
+    let was_seen = cluster.last_heartbeat != LogTime::NEVER && state.has(Feature::FleetMonitoring);
     let counted = if was_seen { absence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
     let missed = counted.max(missed_at_least(cluster.health.status));
     let next = if was_seen { absence.next_status(cluster.health.status, now) } else { None };
-    let (interval_ms, source) = monitoring.interval_ms(cluster);
+    let (interval_ms, source) = evaluator.interval_ms(cluster);
 
     // Of the maintenances that name the cluster, the one that ends last gives the name and reason.
     let attributes = cluster.attributes.as_deref();
@@ -53,7 +55,7 @@ pub(crate) fn fleet_cluster(
     let by_windows = windows.map(|it| (it.end(), &it.name, &it.reason));
     let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
-    let liveness = monitoring.liveness(cluster, now);
+    let liveness = evaluator.liveness(cluster, now);
     FleetCluster {
         liveness: liveness_message(cluster, liveness).into(),
         liveness_since: liveness_since(state, cluster, liveness).and_then(LogTime::to_proto),
@@ -77,13 +79,13 @@ pub(crate) fn fleet_cluster(
         missed,
         next_state: next.map_or(ClusterState::Unspecified, |(next, _)| state_message(next)).into(),
         next_state_at: next.and_then(|(_, at)| at.to_proto()),
-        reason: sentences::state_sentence(monitoring, cluster, missed, now),
+        reason: sentences::state_sentence(evaluator, cluster, missed, now),
         region: cluster.region().to_owned(),
         tier: cluster.tier().to_owned(),
         labels: cluster.labels(),
         interval: std::time::Duration::from_millis(interval_ms).try_into().ok(),
         interval_source: source_message(source).into(),
-        maintenance_until: monitoring.maintenance_end(cluster, now).and_then(LogTime::to_proto),
+        maintenance_until: evaluator.maintenance_end(cluster, now).and_then(LogTime::to_proto),
         maintenance_name: maintained.map(|(_, name, _)| name.clone()).unwrap_or_default(),
         maintenance_reason: maintained.map(|(.., reason)| reason.clone()).unwrap_or_default(),
         muted: attributes.is_some_and(|it| it.muted),
@@ -93,7 +95,7 @@ pub(crate) fn fleet_cluster(
         flapping: cluster.health.flapping,
         unobserved: cluster.health.is_unobserved(),
         restarting: cluster.health.restarting,
-        secret_rejected: monitoring.is_secret_rejected(cluster, now),
+        secret_rejected: evaluator.is_secret_rejected(cluster, now),
         suppressed: cluster.health.status >= Health::Missing && !cluster.health.alerted,
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
         management: management_message(state, id, cluster, now),
@@ -116,7 +118,7 @@ fn outage_incident(state: &State, id: &str) -> Option<OutageIncident> {
 
 fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
     let Some(report) = &cluster.report else { return Vec::new() };
-    let is_outdated = state.fleet().monitoring().is_absent(cluster, now);
+    let is_outdated = state.evaluator().is_absent(cluster, now);
 
     let mut results = Vec::new();
     for muster_log::ProbeResult { name, outcome, detail } in report.probes.iter().cloned() {
@@ -152,7 +154,7 @@ pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> Cluster
         || health.restarting
         || health.rejected
         || health.has_probe_warning;
-    let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
+    let is_planned = || state.evaluator().maintenance_end(cluster, now).is_some();
 
     if cluster.is_muted() {
         ClusterUrgency::Muted
@@ -174,11 +176,12 @@ pub(super) fn describe(
     let cluster = state.fleet().get(id);
     let cluster = cluster.ok_or_else(|| Status::not_found("no cluster has this ID"))?;
 
-    let monitoring = state.fleet().monitoring();
-    let heartbeats = monitoring.heartbeats(cluster, now).into_iter().map(|(time, result)| {
+    let monitoring = state.monitoring();
+    let evaluator = state.evaluator();
+    let heartbeats = evaluator.heartbeats(cluster, now).into_iter().map(|(time, result)| {
         HeartbeatRecord { time: time.to_proto(), result: result_message(result).into() }
     });
-    let events = search.scan(monitoring.events().of_cluster(id).rev());
+    let events = search.scan(state.events().of_cluster(id).rev());
     let windows = monitoring.maintenance().iter();
     let running = windows.filter(|parsed| !parsed.window.is_waiting && parsed.selects(id, cluster));
     Ok(DescribeResponse {

@@ -98,7 +98,7 @@ pub(super) async fn send(
     // The number of the last event that was searched; none before the first message.
     let mut position = None;
     loop {
-        let events = state.fleet().monitoring().events();
+        let events = state.events();
         while position.is_none_or(|position| position < events.last()) {
             let events = events.clone();
             let filter = Arc::clone(&filter);

@@ -37,9 +37,7 @@ pub(super) fn liveness_since(
     let timeline = cluster.health.timeline();
     match liveness {
         Liveness::Down(_) => timeline.down_since(),
-        Liveness::Absent | Liveness::Excused => {
-            state.fleet().monitoring().last_report(cluster).known()
-        }
+        Liveness::Absent | Liveness::Excused => state.evaluator().last_report(cluster).known(),
         Liveness::Up => {
             timeline.periods.iter().rfind(|it| Liveness::of(it) != Liveness::Excused)?.end()
         }
@@ -68,6 +66,76 @@ pub(super) fn list_part(state: &State, cluster: &Cluster, now: LogTime) -> ListP
     )
 }
 
+/// The clusters that a summary counts together. The order of the fields is that of the response.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Category<'a> {
+    liveness: v1::Liveness,
+    /// A silence matters only while the cluster is not up.
+    is_silenced: bool,
+    stage: Stage,
+    region: &'a str,
+    tier: &'a str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Established,
+    /// Its first heartbeat is not overdue yet.
+    New,
+    /// It works again, but is not stable yet.
+    Recovered,
+}
+
+impl<'a> Category<'a> {
+    fn of(state: &State, cluster: &'a Cluster, now: LogTime) -> Category<'a> {
+        let evaluator = state.evaluator();
+        let liveness = if state.has(Feature::Timelines) {
+            evaluated_liveness(cluster)
+        } else {
+            liveness_message(cluster, evaluator.liveness(cluster, now))
+        };
+
+        let stage = if outage_phase(cluster, liveness) == OutagePhase::Recovered {
+            Stage::Recovered
+        } else if cluster.health.status == Health::Pending && !cluster.health.overdue {
+            Stage::New
+        } else {
+            Stage::Established
+        };
+        let is_silenced =
+            liveness != v1::Liveness::Up && evaluator.silenced_by(cluster, now).is_some();
+        Category { liveness, is_silenced, stage, region: cluster.region(), tier: cluster.tier() }
+    }
+
+    fn is_troubled(self) -> bool {
+        match self.stage {
+            Stage::Established => self.liveness != v1::Liveness::Up,
+            Stage::New => false,
+            Stage::Recovered => true,
+        }
+    }
+
+    fn with_count(self, clusters: u64) -> LivenessCount {
+        LivenessCount {
+            liveness: self.liveness.into(),
+            region: self.region.to_owned(),
+            tier: self.tier.to_owned(),
+            silenced: self.is_silenced,
+            recovered: self.stage == Stage::Recovered,
+            is_new: self.stage == Stage::New,
+            clusters,
+        }
+    }
+}
+
+/// Sorts the most urgent cluster first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Troubled<'a> {
+    is_silenced: bool,
+    part: ListPart,
+    id: &'a str,
+}
+
 /// The numbers of clusters, and the most urgent ones of each liveness.
 pub(super) fn summarize(
     search: &Search,
@@ -75,45 +143,24 @@ pub(super) fn summarize(
     now: LogTime,
 ) -> (Vec<LivenessCount>, Vec<FleetCluster>) {
     let fleet = state.fleet();
-    let mut counts = BTreeMap::<_, u64>::new();
-    let mut troubled = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut counts = BTreeMap::<Category<'_>, u64>::new();
+    let mut troubled = BTreeMap::<v1::Liveness, BTreeSet<Troubled<'_>>>::new();
     for (id, cluster) in search.scan(fleet.iter()).filter(|(id, it)| !it.is_own_registration(id)) {
-        let liveness = if state.has(Feature::Timelines) {
-            evaluated_liveness(cluster)
-        } else {
-            liveness_message(cluster, fleet.monitoring().liveness(cluster, now))
-        };
-        let is_up = liveness == v1::Liveness::Up;
-        let silenced = !is_up && fleet.monitoring().silenced_by(cluster, now).is_some();
-        let recovered = outage_phase(cluster, liveness) == OutagePhase::Recovered;
-        let is_new = cluster.health.status == Health::Pending && !cluster.health.overdue;
-        *counts
-            .entry((liveness, silenced, recovered, is_new, cluster.region(), cluster.tier()))
-            .or_default() += 1;
+        let category = Category::of(state, cluster, now);
+        *counts.entry(category).or_default() += 1;
 
-        if recovered || !(is_up || is_new) {
-            let first = troubled.entry(liveness).or_default();
-            first.insert((silenced, list_part(state, cluster, now), id));
-            if first.len() > TROUBLED_MAX {
-                first.pop_last();
+        if category.is_troubled() {
+            let part = list_part(state, cluster, now);
+            let most_urgent = troubled.entry(category.liveness).or_default();
+            most_urgent.insert(Troubled { is_silenced: category.is_silenced, part, id });
+            if most_urgent.len() > TROUBLED_MAX {
+                most_urgent.pop_last();
             }
         }
     }
 
-    let counts = counts.into_iter().map(
-        |((liveness, silenced, recovered, is_new, region, tier), clusters)| LivenessCount {
-            liveness: liveness.into(),
-            region: region.to_owned(),
-            tier: tier.to_owned(),
-            silenced,
-            recovered,
-            is_new,
-            clusters,
-        },
-    );
-    let ids = troubled.into_values().flatten().map(|(.., id)| id);
-    (
-        counts.collect(),
-        ids.filter_map(|id| Some(fleet_cluster(state, id, fleet.get(id)?, now))).collect(),
-    )
+    let counts = counts.into_iter().map(|(category, clusters)| category.with_count(clusters));
+    let ids = troubled.into_values().flatten().map(|cluster| cluster.id);
+    let clusters = ids.filter_map(|id| Some(fleet_cluster(state, id, fleet.get(id)?, now)));
+    (counts.collect(), clusters.collect())
 }

@@ -379,7 +379,7 @@ fn silenced(search: &Search, state: &State, now: LogTime) -> Vec<ClusterCount> {
     let unhealthy = search.scan(fleet.counts().unhealthy_after(None));
     for (status, id) in unhealthy.take_while(|(status, _)| *status >= Health::Late) {
         if let Some(cluster) = fleet.get(id)
-            && fleet.monitoring().silenced_by(cluster, now).is_some()
+            && state.evaluator().silenced_by(cluster, now).is_some()
         {
             *counts.entry((status, cluster.tier())).or_default() += 1;
         }
@@ -395,12 +395,13 @@ fn silenced(search: &Search, state: &State, now: LogTime) -> Vec<ClusterCount> {
 
 pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
     let fleet = state.fleet();
-    let monitoring = fleet.monitoring();
+    let monitoring = state.monitoring();
+    let evaluator = state.evaluator();
     let windows = monitoring.maintenance().iter();
     let in_maintenance: u64 = search
         .scan(fleet.iter())
         .filter(|(id, cluster)| !cluster.is_own_registration(id))
-        .map(|(_, cluster)| u64::from(monitoring.maintenance_end(cluster, now).is_some()))
+        .map(|(_, cluster)| u64::from(evaluator.maintenance_end(cluster, now).is_some()))
         .sum();
 
     let problems = fleet.counts().unhealthy_after(None);
@@ -455,7 +456,7 @@ fn count_suppressed(search: &Search, state: &State) -> u64 {
 }
 
 fn latest_outages(state: &State) -> Vec<Outage> {
-    let mut outages: Vec<_> = state.fleet().monitoring().outages().iter().collect();
+    let mut outages: Vec<_> = state.monitoring().outages().iter().collect();
     outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
 
     let known = outages.into_iter().filter(|(_, outage)| outage.start != LogTime::NEVER);

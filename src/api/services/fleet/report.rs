@@ -163,7 +163,7 @@ fn cluster_report(
 }
 
 fn muster_report(state: &State, period: &Range<LogTime>, with_downtimes: bool) -> ClusterReport {
-    let Some(timeline) = state.fleet().monitoring().own_timeline() else {
+    let Some(timeline) = state.monitoring().own_timeline() else {
         return ClusterReport::default();
     };
     let mut report = timeline_report(timeline, LogTime::NEVER, period, with_downtimes);

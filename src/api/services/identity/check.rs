@@ -118,7 +118,7 @@ impl IdentityService {
         warnings: &mut Vec<String>,
     ) -> Option<Removals> {
         let DirectoryScan { state, id, .. } = scan;
-        state.accounts_at(id).next()?;
+        state.accounts().accounts_at(id).next()?;
 
         let now = Instant::now();
         let time = (call.deadline - now) * 3 / 4;

@@ -79,7 +79,8 @@ impl agent_server::Agent for AgentService {
 
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
-        let allowed_wait = self.server.reader.with_local(|state| state.sync_wait(&request.id));
+        let allowed_wait =
+            self.server.reader.with_local(|state| state.agents().sync_wait(&request.id));
         let end = deadline.min(Instant::now() + wait.min(WAIT_MAX).min(allowed_wait));
 
         let mut has_news = false;
@@ -200,7 +201,7 @@ impl AgentService {
         };
 
         let digest = cluster_secret_digest(id, secret);
-        let checked = state.authenticate_agent(id, &digest).map(drop);
+        let checked = state.agents().authenticate_agent(id, &digest).map(drop);
         let is_valid = checked.is_ok();
         attempt.finish(if is_valid { AttemptOutcome::Accepted } else { AttemptOutcome::Failed });
         checked.map_err(CallError::Rejected)?;
@@ -214,7 +215,7 @@ impl AgentService {
         }
 
         self.server.reader.with_local(|state| {
-            if state.rollback_seen_by_agent(request).is_some() {
+            if state.agents().rollback_seen_by_agent(request).is_some() {
                 return None;
             }
             let record = self.record_of(state, request);
@@ -236,7 +237,7 @@ impl AgentService {
 
     fn record_of(&self, state: &State, request: &SyncRequest) -> Option<SyncRecord> {
         let client_secret = client_secrets::check_reported(self.server, state, request);
-        state.sync_record(request, client_secret, self.server.now())
+        state.agents().sync_record(request, client_secret, self.server.now())
     }
 
     /// Writes what the agent reports, if that is new or due, and waits until it is stored.
@@ -248,7 +249,7 @@ impl AgentService {
     ) -> Result<(), CallError> {
         // This must come first, or the response would take back what the agent has.
         if self.is_of_this_group(request)
-            && let Some(rollback) = state.rollback_seen_by_agent(request)
+            && let Some(rollback) = state.agents().rollback_seen_by_agent(request)
         {
             tracing::warn!(
                 cluster = request.id,
@@ -294,13 +295,14 @@ impl AgentService {
         let id = &request.id;
         // The agent must see nothing that happened after its secret was replaced.
         let digest = cluster_secret_digest(id, &request.secret);
-        state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
+        state.agents().authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
         let received = request.received.unwrap_or_default();
         let mut response =
-            state.sync_response(id, &received, now).ok_or(CallError::UnexpectedReply)?;
-        response.group = state.group_for_agents(&self.server.replica.group_id().to_string());
+            state.agents().sync_response(id, &received, now).ok_or(CallError::UnexpectedReply)?;
+        response.group =
+            state.agents().group_for_agents(&self.server.replica.group_id().to_string());
         if request.wants_policies && response.policies.is_none() {
-            response.policies = state.unchanged_policies(id, &received);
+            response.policies = state.agents().unchanged_policies(id, &received);
         }
 
         // The agent counts the remaining time of a policy from the group's time. After a long shutdown,

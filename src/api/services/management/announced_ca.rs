@@ -94,7 +94,7 @@ fn obstacle(view: &View<'_>, id: &str, revision: u64) -> Option<String> {
     let Some(report) = view.report(id) else { return Some("it has no agent".to_owned()) };
 
     // pachd shows whether it trusts the new CA only once Muster uses that, by a failing login.
-    for condition in view.state.conditions(id, view.now)?.all {
+    for condition in view.state.agents().conditions(id, view.now)?.all {
         if let ConditionOutcome::Failed(detail) = condition.outcome
             && [ConditionKind::Agent, ConditionKind::Pachd, ConditionKind::Client]
                 .contains(&condition.kind)

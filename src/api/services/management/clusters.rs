@@ -61,7 +61,7 @@ pub(crate) fn management_message(
     let row = management.clusters().get(id)?;
     let report = row.report.as_ref();
     let selecting = management.policies().of(id, cluster);
-    let conditions = state.conditions(id, now);
+    let conditions = state.agents().conditions(id, now);
     let clients =
         row.clients.iter().filter(|client| state.identity().clients().get(client).is_some());
     let rotation = row.rotation.as_ref();

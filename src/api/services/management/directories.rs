@@ -87,7 +87,7 @@ fn drop_lists(directory: &mut Directory) {
 fn directory(server: &ServerContext, view: &View<'_>, followed: &FollowedConnector) -> Directory {
     let id = &followed.record.id;
     let settings = followed.connector.directory();
-    let accounts: Vec<&Account> = view.search.scan(view.state.accounts_at(id)).collect();
+    let accounts: Vec<&Account> = view.search.scan(view.state.accounts().accounts_at(id)).collect();
     let gaps = followed.gaps(server, view.state);
 
     let review = followed.review(server, view.state);
@@ -154,7 +154,7 @@ fn gap_message(mut gap: Gap) -> DirectoryGap {
 }
 
 fn ldap_facts(state: &State, id: &str) -> Directory {
-    let status = state.directory_status(id);
+    let status = state.directory_view().directory_status(id);
     Directory {
         users_checked_at: status.users_checked().to_proto(),
         groups_checked_at: status.groups_checked().to_proto(),
@@ -165,14 +165,14 @@ fn ldap_facts(state: &State, id: &str) -> Directory {
 }
 
 fn scim_facts(state: &State, id: &str, gaps: &[Gap]) -> Directory {
-    let table = state.scim_table(id);
+    let table = state.directory_view().scim_table(id);
     let issuer = state.identity().config().and_then(|config| Issuer::new(&config.issuer));
     let unmatched = gaps.iter().find(|gap| gap.kind == GapKind::UnmatchedAccounts);
     let addresses = unmatched.iter().flat_map(|gap| &gap.subjects);
 
     Directory {
         scim_url: issuer.map_or_else(|| format!("ISSUER/scim/{id}"), |it| scim::base_url(&it, id)),
-        last_request_at: state.directory_status(id).scim_request().to_proto(),
+        last_request_at: state.directory_view().directory_status(id).scim_request().to_proto(),
         scim_users: count(table.all(ScimKind::User)),
         scim_groups: count(table.all(ScimKind::Group)),
         unmatched_total: unmatched.map_or(0, |gap| gap.total),
@@ -202,7 +202,8 @@ pub(crate) fn removal_at(
     finding: &Finding,
     time: LogTime,
 ) -> Option<Removal> {
-    let account = state.stored_account(AccountRef { connector, user_id: &finding.user_id })?;
+    let account =
+        state.accounts().stored_account(AccountRef { connector, user_id: &finding.user_id })?;
     Some(removal(account, finding, time))
 }
 
@@ -212,7 +213,7 @@ pub(super) fn last_removal(account: &Account) -> Option<Removal> {
 }
 
 pub(super) fn pending_removal(state: &State, account: &Account) -> Option<Removal> {
-    let finding = state.pending_finding(AccountRef::of_row(account));
+    let finding = state.directory_view().pending_finding(AccountRef::of_row(account));
     if ends_access(&finding) { Some(removal(account, &finding, LogTime::NEVER)) } else { None }
 }
 

@@ -11,12 +11,12 @@ use muster_proto::v1::{
 use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::State;
-use muster_state::auth::user_name::UserName;
+use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
-use muster_state::management::locks::{check_user, was_locked};
+use muster_state::management::locks::was_locked;
 use muster_views::shell::quote;
 use tonic::Status;
 
@@ -39,7 +39,7 @@ pub(super) async fn lock(
     request: LockUserRequest,
 ) -> Result<LockUserResponse, Status> {
     let command = LockUser { user: with_prefix(&request.user), reason: request.reason };
-    let ending_tokens = state.reusable_tokens_of(&command.user);
+    let ending_tokens = state.people().reusable_tokens_of(&command.user);
     let ended_enrollment_tokens = ending_tokens.into_iter().map(token_message).collect();
     let log::LockApplied {
         lock,
@@ -70,10 +70,10 @@ pub(super) async fn unlock(
     request: UnlockUserRequest,
 ) -> Result<UnlockUserResponse, Status> {
     let user = with_prefix(&request.user);
-    let lock = state.locks_to_end(&user).first().map(|lock| lock.user.clone());
+    let lock = state.people().locks_to_end(&user).first().map(|lock| lock.user.clone());
     let was_locked = lock.is_some()
         || (state.has(Feature::Accounts) && state.management().has_orphaned_lock(&user));
-    if !was_locked && let Some(lock) = state.applying_lock(&user) {
+    if !was_locked && let Some(lock) = state.people().applying_lock(&user) {
         return Err(refused_by_other_lock(&state, &user, lock));
     }
     service.server.session.send(call, UnlockUser { user }).await?;
@@ -103,7 +103,7 @@ pub(super) async fn release(
 ) -> Result<ReleaseFromLockResponse, Status> {
     require_feature(&state, Feature::People, "releasing an account")?;
     let user = with_prefix(&request.user);
-    let before = state.applying_lock(&user).cloned().unwrap_or_default();
+    let before = state.people().applying_lock(&user).cloned().unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;
 
     let after = service.server.reader.local();
@@ -141,13 +141,13 @@ struct LockEnforcement {
 
 impl LockEnforcement {
     fn of(view: &View<'_>, id: &str, cluster: &Cluster) -> Option<LockEnforcement> {
-        let conditions = view.state.conditions(id, view.now)?;
+        let conditions = view.state.agents().conditions(id, view.now)?;
         let health = cluster.health.status;
         let failure = conditions.lock_obstacle().map(str::to_owned);
         // A failed probe shows that the agent and pachd both respond, so a lock can still arrive.
         let mut probes = cluster.report.iter().flat_map(|report| &report.probes);
         let has_failed_probe = probes.any(|probe| probe.outcome == i32::from(ProbeOutcome::Failed))
-            && !view.state.fleet().monitoring().is_absent(cluster, view.now);
+            && !view.state.evaluator().is_absent(cluster, view.now);
         let silence = (health >= Health::Late && !has_failed_probe)
             .then(|| format!("the cluster is {}", health.name()));
         Some(LockEnforcement {
@@ -186,7 +186,7 @@ pub(super) fn describe(
     let user = with_prefix(&request.user);
     check_user(&user).map_err(CallError::Rejected)?;
     let locks = view.state.management().locks();
-    let lock = view.state.applying_lock(&user).or_else(|| locks.get(&user));
+    let lock = view.state.people().applying_lock(&user).or_else(|| locks.get(&user));
     let Some(lock) = lock.filter(|lock| was_locked(lock)) else {
         return Err(Status::not_found("this user has no lock"));
     };

@@ -269,7 +269,7 @@ fn add_clusters(view: &View<'_>, statuses: &mut BTreeMap<&str, PolicyStatus>) ->
             view.add_to(&mut newer_state, id);
         }
 
-        let conditions = view.state.conditions(id, view.now);
+        let conditions = view.state.agents().conditions(id, view.now);
         let is_pending = conditions.is_some_and(|conditions| !conditions.are_policies_applied());
         for policy in view.state.management().policies().of(id, cluster) {
             let name = policy.definition.name.as_str();

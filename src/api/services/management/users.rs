@@ -13,12 +13,11 @@ use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::GROUP_PREFIX;
-use muster_state::auth::user_name::UserName;
+use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::identity::accounts::{AccountRef, User};
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::table::Row as _;
 use muster_state::level::Feature;
-use muster_state::management::locks::check_user;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
@@ -42,7 +41,7 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
         lock = locks.of_address(&UserName::of_address(&current.email).into_principal()).next();
     }
 
-    let status = state.directory(key.connector).map(|directory| &directory.status);
+    let status = state.directory_view().directory(key.connector).map(|directory| &directory.status);
     let checked_us = status.map_or(0, |it| it.users_checked_us.min(it.groups_checked_us));
 
     let last_login = LogTime::from_micros(current.seen_us.max(account.cluster_login_us));
@@ -115,11 +114,11 @@ pub(super) fn describe(
 ) -> Result<DescribeUserResponse, Status> {
     let name = with_prefix(request.user.trim());
     check_user(&name).map_err(CallError::Rejected)?;
-    let mut person = view.state.find_person(&name).map_err(CallError::Rejected)?;
+    let mut person = view.state.people().find_person(&name).map_err(CallError::Rejected)?;
     // A lock of a login name that has matched nobody does not apply to whoever has that name now.
     let is_login_name = !person.accounts.is_empty() && !name.contains('@');
     let address = if is_login_name { person.names.first() } else { None };
-    let lock = view.state.applying_lock(address.unwrap_or(&name));
+    let lock = view.state.people().applying_lock(address.unwrap_or(&name));
     let job_rule = job_rule(view, &name).unwrap_or_default();
     if !person.is_known {
         if let Some(lock) = lock {
@@ -133,7 +132,7 @@ pub(super) fn describe(
         }
     }
 
-    let accounts = view.state.accounts_of(&person).into_iter();
+    let accounts = view.state.accounts().accounts_of(&person).into_iter();
     // An address that no policy could name has no access to show.
     let access = principals(view.state, &person).into_iter().filter_map(|principal| {
         access::of_principal(view, &GetAccessRequest { principal, filter: None }).ok()
@@ -174,7 +173,8 @@ fn principals(state: &State, person: &User) -> Vec<String> {
 fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
     let auth = view.state.auth();
     // The next login to Muster gives the person the groups of the account.
-    let groups = view.state.accounts_of(person).into_iter().flat_map(|account| &account.groups);
+    let groups =
+        view.state.accounts().accounts_of(person).into_iter().flat_map(|account| &account.groups);
     let groups: Vec<String> = groups.map(|group| format!("{GROUP_PREFIX}{group}")).collect();
     let permissions = person
         .names

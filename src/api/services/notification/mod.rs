@@ -229,7 +229,7 @@ fn status_message(
 ) -> Option<ReceiverStatus> {
     let settings = receiver.settings.as_ref()?;
     let urls = receiver_url::masked(receiver, key);
-    let events = state.fleet().monitoring().events();
+    let events = state.events();
     let credentials =
         credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
     let paused_until = receiver.paused_until();

@@ -11,6 +11,7 @@ use super::{ScimKey, ScimTable, content_of};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::directory::DirectoryView;
 use crate::level::Feature;
 use crate::{State, limits, rejection};
 
@@ -31,17 +32,12 @@ impl ReplicatedCommand for ChangeScimResource {
         state.identity.connectors.require(&self.connector_id)?;
         if self.is_refused {
             state.require(Feature::DirectoryCoverage)?;
-            state
-                .identity
-                .directories
-                .of_mut(&self.connector_id)
-                .status
-                .set_scim_refused(state.time);
+            state.directories.of_mut(&self.connector_id).status.set_scim_refused(state.time);
             return Ok(DONE);
         }
-        let stored = check(self, &state.scim_table(&self.connector_id))?;
+        let stored = check(self, &state.directory_view().scim_table(&self.connector_id))?;
 
-        state.identity.directories.of_mut(&self.connector_id).status.set_scim_request(state.time);
+        state.directories.of_mut(&self.connector_id).status.set_scim_request(state.time);
         match (&self.content, stored) {
             (Some(content), stored) => store(self, state, content, stored),
             (None, Some(stored)) => delete(self, state, &stored),
@@ -52,10 +48,10 @@ impl ReplicatedCommand for ChangeScimResource {
     }
 }
 
-impl State {
+impl DirectoryView<'_> {
     /// A copy of the connector's table, which is cheap because both share their data. The table is
     /// empty before the first request.
-    pub fn scim_table(&self, connector: &str) -> ScimTable {
+    pub fn scim_table(self, connector: &str) -> ScimTable {
         self.directory(connector).map(|directory| directory.scim.clone()).unwrap_or_default()
     }
 }
@@ -124,17 +120,17 @@ fn store(
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
     } else {
-        state.follow_scim_rename(&command.connector_id, &resource, content);
+        state.directory_handler().follow_scim_rename(&command.connector_id, &resource, content);
     }
     if resource.content.as_ref() != Some(content) {
         resource.content = Some(content.clone());
         resource.revision = state.index;
     }
     resource.set_modified(state.time);
-    state.identity.directories.of_mut(&command.connector_id).scim.set(resource.clone());
+    state.directories.of_mut(&command.connector_id).scim.set(resource.clone());
 
     if command.kind() == ScimKind::User {
-        state.follow_scim_user(&command.connector_id, &resource);
+        state.directory_handler().follow_scim_user(&command.connector_id, &resource);
     } else if let Some(members) = &command.members {
         GroupChange::new(command, &resource).apply(state, members);
     }
@@ -159,10 +155,14 @@ fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource
         GroupChange::new(command, stored).apply(state, &remove_all);
     }
     for user_id in &stored.accounts {
-        state.set_scim_absence(&command.connector_id, user_id, Absence::ScimDeleted);
+        state.directory_handler().set_scim_absence(
+            &command.connector_id,
+            user_id,
+            Absence::ScimDeleted,
+        );
     }
 
-    let table = &mut state.identity.directories.of_mut(&command.connector_id).scim;
+    let table = &mut state.directories.of_mut(&command.connector_id).scim;
     for group in table.clone().groups_of(stored.id) {
         table.remove_member(group, stored.id);
     }

@@ -6,10 +6,11 @@ use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
 use super::{ScimKey, ScimTable, content_of};
 use crate::auth::user_name::UserName;
 use crate::directory::findings::{Source, is_absent, last_removed};
+use crate::directory::{DirectoryHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::{AppliedEntry, Feature};
-use crate::{State, limits};
+use crate::limits;
 
 /// The attribute of a SCIM user that matches an account, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,12 +119,12 @@ impl ScimTable {
     }
 }
 
-impl State {
+impl DirectoryHandler<'_> {
     /// Runs after the provider has sent a user. Links further matching accounts, and passes the
     /// user's activation or deactivation on to all linked accounts.
     pub(super) fn follow_scim_user(&mut self, connector: &str, user: &ScimResource) {
         for user_id in self.accounts_to_link(connector, user) {
-            self.identity.directories.of_mut(connector).scim.link(user.id, &user_id);
+            self.directories.of_mut(connector).scim.link(user.id, &user_id);
             self.set_scim_absence(connector, &user_id, absence_of(user));
         }
         for user_id in &user.accounts {
@@ -139,7 +140,7 @@ impl State {
         user: &ScimResource,
         new: &ScimContent,
     ) {
-        if !self.has(Feature::DirectoryCoverage) {
+        if !self.entry.has(Feature::DirectoryCoverage) {
             return;
         }
 
@@ -155,7 +156,7 @@ impl State {
 
         for user_id in &user.accounts {
             let key = AccountRef { connector, user_id };
-            let Some(mut account) = self.stored_account(key).cloned() else { continue };
+            let Some(mut account) = self.accounts().stored_account(key).cloned() else { continue };
             for name in &new_names {
                 if !account.other_names.contains(name) {
                     account.other_names.truncate(limits::ACCOUNT_NAMES_MAX - 1);
@@ -167,17 +168,17 @@ impl State {
     }
 
     fn accounts_to_link(&self, connector: &str, user: &ScimResource) -> Vec<String> {
-        let table = self.scim_table(connector);
+        let table = self.directory_view().scim_table(connector);
         let content = content_of(user);
         let names = [&content.external_id, &content.name].into_iter().chain(&content.emails);
 
         let mut user_ids = Vec::new();
-        for account in names.flat_map(|name| self.accounts_named(name)) {
+        for account in names.flat_map(|name| self.accounts().accounts_named(name)) {
             let key = AccountRef::of_row(account);
             if key.connector == connector
-                && !self.is_other_leaver(user, key)
-                && !is_leftover_of(self.entry(), user, account)
-                && AccountNames::of(self.entry(), account).moves_to(user, &table)
+                && !self.directory_view().is_other_leaver(user, key)
+                && !is_leftover_of(self.entry, user, account)
+                && AccountNames::of(self.entry, account).moves_to(user, &table)
             {
                 user_ids.push(key.user_id.to_owned());
             }
@@ -190,53 +191,25 @@ impl State {
     /// account existed.
     pub(crate) fn link_to_scim_user(&mut self, account: &Account) {
         let key = AccountRef::of_row(account);
-        let table = self.scim_table(key.connector);
-        let names = AccountNames::of(self.entry(), account);
+        let table = self.directory_view().scim_table(key.connector);
+        let names = AccountNames::of(self.entry, account);
 
         if let Some(user) = names.best_match(&table)
-            && !self.is_other_leaver(user, key)
+            && !self.directory_view().is_other_leaver(user, key)
             && names.moves_to(user, &table)
         {
-            self.identity.directories.of_mut(key.connector).scim.link(user.id, key.user_id);
+            self.directories.of_mut(key.connector).scim.link(user.id, key.user_id);
             self.set_scim_absence(key.connector, key.user_id, absence_of(user));
         }
     }
 
-    /// Whether `user` is inactive and has the exact ID of another account. A name or an address that it
-    /// shares with this account then has a new owner.
-    fn is_other_leaver(&self, user: &ScimResource, key: AccountRef<'_>) -> bool {
-        if !self.has(Feature::ExactIdentities) {
-            return false;
-        }
-
-        let owner = AccountRef { user_id: &content_of(user).external_id, ..key };
-        !is_active(user) && owner != key && self.stored_account(owner).is_some()
-    }
-
     pub(crate) fn is_id_of_active_scim_user(&self, key: AccountRef<'_>) -> bool {
-        if !self.has(Feature::ExactIdentities) {
+        if !self.entry.has(Feature::ExactIdentities) {
             return false;
         }
 
-        let table = self.scim_table(key.connector);
+        let table = self.directory_view().scim_table(key.connector);
         table.find(ScimKind::User, ScimKey::ExternalId(key.user_id.to_owned())).any(is_active)
-    }
-
-    /// Whether this is the first login of a deactivated user. No lock refuses such a user, who had
-    /// no account that could be locked.
-    pub(crate) fn is_first_login_of_leaver(&self, grant: &Grant) -> bool {
-        let key = AccountRef::of_grant(grant);
-        let email = grant.person.as_ref().map_or("", |person| &person.email);
-        self.stored_account(key).is_none() && self.is_deactivated(key, email)
-    }
-
-    /// Whether a login with this account and address would belong to a deactivated user.
-    pub(crate) fn is_deactivated(&self, key: AccountRef<'_>, email: &str) -> bool {
-        let names =
-            AccountNames { user_id: key.user_id, email, login_names: &[], entry: self.entry() };
-        names
-            .best_match(&self.scim_table(key.connector))
-            .is_some_and(|user| !is_active(user) && !self.is_other_leaver(user, key))
     }
 
     /// Sets the absence in the account's pending removal, and keeps the groups in that removal.
@@ -247,8 +220,38 @@ impl State {
             self.readmit(key);
         }
 
-        let mut finding = self.pending_finding(key);
+        let mut finding = self.directory_view().pending_finding(key);
         finding.set_absence(absence);
         self.set_pending(connector, finding, Source::Scim);
+    }
+}
+
+impl DirectoryView<'_> {
+    /// Whether `user` is inactive and has the exact ID of another account. A name or an address that it
+    /// shares with this account then has a new owner.
+    fn is_other_leaver(self, user: &ScimResource, key: AccountRef<'_>) -> bool {
+        if !self.entry.has(Feature::ExactIdentities) {
+            return false;
+        }
+
+        let owner = AccountRef { user_id: &content_of(user).external_id, ..key };
+        !is_active(user) && owner != key && self.accounts().stored_account(owner).is_some()
+    }
+
+    /// Whether this is the first login of a deactivated user. No lock refuses such a user, who had
+    /// no account that could be locked.
+    pub(crate) fn is_first_login_of_leaver(self, grant: &Grant) -> bool {
+        let key = AccountRef::of_grant(grant);
+        let email = grant.person.as_ref().map_or("", |person| &person.email);
+        self.accounts().stored_account(key).is_none() && self.is_deactivated(key, email)
+    }
+
+    /// Whether a login with this account and address would belong to a deactivated user.
+    pub(crate) fn is_deactivated(self, key: AccountRef<'_>, email: &str) -> bool {
+        let names =
+            AccountNames { user_id: key.user_id, email, login_names: &[], entry: self.entry };
+        names
+            .best_match(&self.scim_table(key.connector))
+            .is_some_and(|user| !is_active(user) && !self.is_other_leaver(user, key))
     }
 }

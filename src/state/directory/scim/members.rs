@@ -38,7 +38,7 @@ impl<'a> GroupChange<'a> {
     pub(super) fn apply(&self, state: &mut State, changes: &MemberChanges) {
         let connector = &self.command.connector_id;
         let group = self.command.id;
-        let before = state.scim_table(connector);
+        let before = state.directory_view().scim_table(connector);
 
         let added: BTreeSet<u64> = changes.added.iter().copied().collect();
         let mut removed: BTreeSet<u64> = changes.removed.iter().copied().collect();
@@ -47,12 +47,12 @@ impl<'a> GroupChange<'a> {
         }
 
         for user in removed.difference(&added).filter_map(|id| before.get(ScimKind::User, *id)) {
-            state.identity.directories.of_mut(connector).scim.remove_member(group, user.id);
+            state.directories.of_mut(connector).scim.remove_member(group, user.id);
             self.queue_removal(state, &before, user);
         }
         for user in added.iter().filter_map(|id| before.get(ScimKind::User, *id)) {
             if !before.is_member(group, user.id) {
-                state.identity.directories.of_mut(connector).scim.add_member(group, user.id);
+                state.directories.of_mut(connector).scim.add_member(group, user.id);
                 self.cancel_removal(state, user);
                 self.expire_outdated_sessions(state, user);
             }
@@ -64,14 +64,14 @@ impl<'a> GroupChange<'a> {
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
             let key = AccountRef { connector, user_id };
-            let Some(account) = state.stored_account(key) else { continue };
+            let Some(account) = state.accounts().stored_account(key) else { continue };
             let removed_claims = self.claims_to_remove(table, user);
 
-            let mut finding = state.pending_finding(key);
+            let mut finding = state.directory_view().pending_finding(key);
             let groups =
                 account.groups.iter().filter(|group| removed_claims.contains(&case::fold(group)));
             finding.lost_groups.extend(groups.cloned());
-            state.set_pending(connector, finding, Source::Scim);
+            state.directory_handler().set_pending(connector, finding, Source::Scim);
         }
     }
 
@@ -91,11 +91,13 @@ impl<'a> GroupChange<'a> {
 
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
-            let Some(account) = state.stored_account(AccountRef { connector, user_id }) else {
+            let Some(account) = state.accounts().stored_account(AccountRef { connector, user_id })
+            else {
                 continue;
             };
             if !account.groups.iter().any(|group| self.claims.contains(&case::fold(group))) {
-                state.expire_sessions_of(&account.clone());
+                let account = account.clone();
+                state.people_handler().expire_sessions_of(&account);
             }
         }
     }
@@ -105,10 +107,11 @@ impl<'a> GroupChange<'a> {
     fn cancel_removal(&self, state: &mut State, user: &ScimResource) {
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
-            let mut finding = state.pending_finding(AccountRef { connector, user_id });
+            let mut finding =
+                state.directory_view().pending_finding(AccountRef { connector, user_id });
             if !finding.lost_groups.is_empty() {
                 finding.lost_groups.retain(|group| !self.claims.contains(&case::fold(group)));
-                state.set_pending(connector, finding, Source::Scim);
+                state.directory_handler().set_pending(connector, finding, Source::Scim);
             }
         }
     }

@@ -2,14 +2,15 @@
 
 use muster_log::Account;
 
-use crate::State;
+use crate::directory::DirectoryHandler;
 use crate::identity::accounts::AccountRef;
 
-impl State {
+impl DirectoryHandler<'_> {
     pub(crate) fn take_groups_at_level_5(&mut self, mut account: Account, groups: &[String]) {
         account.groups.retain(|group| !groups.contains(group));
-        account.set_claimed(self.time);
+        account.set_claimed(self.entry.time);
         self.identity.sign_ins.accounts.set(account.clone());
-        self.derive_groups(AccountRef::of_row(&account), &groups.iter().cloned().collect());
+        self.people_handler()
+            .derive_groups(AccountRef::of_row(&account), &groups.iter().cloned().collect());
     }
 }

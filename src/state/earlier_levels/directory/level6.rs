@@ -4,25 +4,27 @@ use muster_log::{Account, AccountAddress, AddReportedUsers, Rejection, ReportedU
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::auth::user_name::UserName;
+use crate::auth::user_name::{UserName, check_user};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::reported_accounts::reported_id;
+use crate::directory::{DirectoryHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
-use crate::management::locks::check_user;
 use crate::{State, limits, rejection};
 
-impl State {
-    fn lacks_account(&self, connector: &str, address: &str) -> bool {
+impl DirectoryView<'_> {
+    fn lacks_account(self, connector: &str, address: &str) -> bool {
         let user = UserName::of_address(address);
-        self.stored_account(AccountRef { connector, user_id: &reported_id(address) }).is_none()
-            && self.accounts_that_used(&user).iter().all(|account| account.is_reported)
+        self.accounts()
+            .stored_account(AccountRef { connector, user_id: &reported_id(address) })
+            .is_none()
+            && self.accounts().accounts_that_used(&user).iter().all(|account| account.is_reported)
             && !self.management.locks().is_locked(user.principal())
     }
 
     /// A reported account must never displace one with logins.
-    fn has_room_for_reported_users(&self) -> bool {
+    fn has_room_for_reported_users(self) -> bool {
         let accounts = &self.identity.sign_ins.accounts;
         accounts.len() < limits::ACCOUNTS_MAX / 10 * 9
             && accounts.bytes() < limits::ACCOUNTS_BYTES_MAX / 10 * 9
@@ -51,7 +53,9 @@ impl ReplicatedCommand for AddReportedUsers {
         }
 
         for ReportedUser { address, groups } in &self.users {
-            if !state.has_room_for_reported_users() || !state.lacks_account(connector, address) {
+            if !state.directory_view().has_room_for_reported_users()
+                || !state.directory_view().lacks_account(connector, address)
+            {
                 continue;
             }
             let user_id = reported_id(address);
@@ -61,26 +65,27 @@ impl ReplicatedCommand for AddReportedUsers {
                 addresses: vec![held_address],
                 groups: groups.clone(),
                 is_reported: true,
-                ..state.account_or_new(AccountRef { connector, user_id: &user_id })
+                ..state.accounts().account_or_new(AccountRef { connector, user_id: &user_id })
             };
             state.identity.sign_ins.accounts.set(account.clone());
-            state.link_to_scim_user(&account);
+            state.directory_handler().link_to_scim_user(&account);
         }
         Ok(DONE)
     }
 }
 
-impl State {
+impl DirectoryHandler<'_> {
     /// Also signs the user out, and sends the remaining groups to the clusters.
     pub(crate) fn take_groups_of_reported_at_level_6(&mut self, account: Account) {
+        let now = self.entry.time;
         for address in held_addresses(&account) {
             let user = UserName::of_address(&address.email);
-            self.sign_out_of_clusters(
+            self.people_handler().sign_out_of_clusters(
                 user.principal(),
-                self.time,
+                now,
                 "the directory has taken a group",
             );
-            self.publish_cluster_groups(user.principal(), &account.groups);
+            self.people_handler().publish_cluster_groups(user.principal(), &account.groups);
         }
         self.identity.sign_ins.accounts.set(account);
     }

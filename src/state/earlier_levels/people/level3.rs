@@ -16,6 +16,7 @@ use crate::identity::IdentityState;
 use crate::identity::grants::principal_of;
 use crate::identity::table::Row as _;
 use crate::level::Feature;
+use crate::people::People;
 use crate::people::end_access::Ended;
 use crate::{LogTime, State, limits};
 
@@ -79,10 +80,10 @@ impl IdentityState {
     }
 }
 
-impl State {
+impl People<'_> {
     /// The spellings of a user in all logins, tokens, grants and sessions. Locks are rare, so the
     /// tables have no index for this.
-    pub(crate) fn spellings_of(&self, user: &str) -> BTreeSet<String> {
+    pub(crate) fn spellings_of(self, user: &str) -> BTreeSet<String> {
         let email = UserName::address_in(user).unwrap_or_default();
         let is_user = |person: &&Person| person.email.eq_ignore_ascii_case(email);
         let grants = self.identity.refresh_tokens().iter().filter_map(|it| it.grant.as_ref());
@@ -97,7 +98,9 @@ impl State {
             .chain(logins)
             .collect()
     }
+}
 
+impl State {
     /// Ends all that one spelling of a user has at this server, and adds it to `ended`.
     fn end_spelling(&mut self, user: &str, caller: &Principal, ended: &mut Ended) {
         let sessions = &self.identity.sign_ins.sessions;

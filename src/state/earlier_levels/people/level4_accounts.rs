@@ -12,6 +12,7 @@ use muster_log::Person;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::{add_address, note_first_uses};
+use crate::people::People;
 use crate::{LogTime, State, limits};
 
 /// An account has signed in with an address.
@@ -40,10 +41,10 @@ impl<'a> AddressUse<'a> {
     }
 }
 
-impl State {
+impl<'a> People<'a> {
     /// All known uses of addresses. Sessions and refresh tokens count too, because they may be
     /// older than the table of accounts.
-    fn address_uses(&self) -> impl Iterator<Item = AddressUse<'_>> {
+    fn address_uses(self) -> impl Iterator<Item = AddressUse<'a>> {
         let accounts = self.identity.sign_ins.accounts.iter().flat_map(|row| {
             let account = AccountRef::of_row(row);
             row.addresses.iter().map(move |address| AddressUse {
@@ -65,7 +66,7 @@ impl State {
 
     /// The user with any spelling of the principal `name`. Such searches are rare, so the tables
     /// have no index for them.
-    pub(crate) fn find_user_at_level_4(&self, name: &str) -> User {
+    pub(crate) fn find_user_at_level_4(self, name: &str) -> User {
         let Some(email) = UserName::address_in(name) else { return User::default() };
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| UserName::are_same(used.email, email)).collect();
@@ -108,7 +109,7 @@ impl State {
     /// An address that another person has used too counts only if it is verified for this user, and
     /// has not passed to that person. Anybody can claim an unverified address, and a lock of the
     /// claimant must not end the access of the real owner.
-    fn uses_of_other_addresses(&self, user: &User, email: &str) -> Vec<AddressUse<'_>> {
+    fn uses_of_other_addresses(self, user: &User, email: &str) -> Vec<AddressUse<'a>> {
         let mut uses: Vec<_> = self
             .address_uses()
             .filter(|used| user.has_account(used.account) && !UserName::are_same(used.email, email))
@@ -121,13 +122,15 @@ impl State {
         }
         uses
     }
+}
 
+impl State {
     /// Makes the accounts the one source of addresses, when the group gets `Feature::People`.
     pub(crate) fn complete_accounts(&mut self) {
         // Add the addresses that only sessions and refresh tokens have.
         let before = self.clone();
-        for used in before.address_uses() {
-            let mut account = self.account_or_new(used.account);
+        for used in before.people().address_uses() {
+            let mut account = self.accounts().account_or_new(used.account);
             let is_missing = account.addresses.iter().all(|address| address.email != used.email);
             if is_missing && account.addresses.len() < limits::ACCOUNT_ADDRESSES_MAX {
                 add_address(&mut account, used.email, used.is_verified, used.seen);
@@ -150,11 +153,11 @@ impl State {
         let renamed: Vec<_> =
             accounts.iter().filter(|account| account.addresses.len() > 1).collect();
         for address in renamed.iter().flat_map(|account| &account.addresses) {
-            self.hand_over_address(&address.email);
+            self.people_handler().hand_over_address(&address.email);
         }
         for account in renamed {
             // The set of removed groups is empty, because the migration takes none from an account.
-            self.derive_groups(AccountRef::of_row(account), &BTreeSet::new());
+            self.people_handler().derive_groups(AccountRef::of_row(account), &BTreeSet::new());
         }
     }
 }

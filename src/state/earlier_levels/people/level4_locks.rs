@@ -15,6 +15,7 @@ use crate::identity::grants::user_of;
 use crate::level::Feature;
 use crate::management::policies::is_mistyped_user;
 use crate::management::{Management, sorted_distinct};
+use crate::people::PeopleHandler;
 use crate::people::end_access::Scope;
 use crate::provider::claims::ClaimsSource;
 use crate::rejection::invalid;
@@ -41,7 +42,7 @@ impl Management {
     }
 }
 
-impl State {
+impl PeopleHandler<'_> {
     /// Records a login or a refresh. The groups of the grant count only if the connector
     /// was asked for them just now. Otherwise they come from an earlier login, and could undo a
     /// later change.
@@ -50,7 +51,7 @@ impl State {
         if person.email.is_empty() {
             return;
         }
-        if !self.has(Feature::CentralManagement) || self.has(Feature::People) {
+        if !self.entry.has(Feature::CentralManagement) || self.entry.has(Feature::People) {
             return;
         }
 
@@ -61,16 +62,16 @@ impl State {
 
         let management = &mut self.management;
         let mut user = management.users.get_or_new(&user_of(grant));
-        user.set_seen(self.time);
+        user.set_seen(self.entry.time);
         if has_trusted_groups {
             let groups = sorted_distinct(&person.groups);
             let were_groups_known = user.groups_seen().is_some();
             if were_groups_known && user.groups != groups {
-                user.revision = management.next_revision(self.time);
+                user.revision = management.next_revision(self.entry.time);
             }
-            management.reduce_groups_of_other_spellings(&user.user, &groups, self.time);
+            management.reduce_groups_of_other_spellings(&user.user, &groups, self.entry.time);
             user.groups = groups;
-            user.set_groups_seen(self.time);
+            user.set_groups_seen(self.entry.time);
         }
         management.users.set(user);
     }
@@ -88,14 +89,14 @@ impl State {
         lock.accounts.push(account);
         self.management.locks.set(lock.clone());
 
-        let mut person = self.find_user(user);
+        let mut person = self.people().find_user(user);
         self.end_access(Scope::Lock(&person));
 
         person.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
         lock.spellings.extend(person.names);
         lock.spellings.truncate(limits::LOCK_SPELLINGS_MAX);
-        lock.set_id_tokens_ended(self.time);
-        lock.revision = self.management.next_revision(self.time);
+        lock.set_id_tokens_ended(self.entry.time);
+        lock.revision = self.management.next_revision(self.entry.time);
         self.management.locks.set(lock);
     }
 
@@ -107,7 +108,7 @@ impl State {
             let mut lock = UserLock { blocks_spellings: true, ..old_lock.clone() };
             lock.spellings.retain(|name| !self.has_new_owner(name, old_lock));
             if lock.spellings != old_lock.spellings {
-                lock.revision = self.management.next_revision(self.time);
+                lock.revision = self.management.next_revision(self.entry.time);
             }
             self.management.locks.set(lock);
         }
@@ -115,13 +116,13 @@ impl State {
         let locked_names =
             self.auth.tokens.subjects().filter(|name| self.management.locks.is_locked(name));
         for name in locked_names.map(str::to_owned).collect::<Vec<_>>() {
-            self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
+            self.auth.tokens.revoke_subject(&name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
         }
     }
 
     /// Whether an account outside the lock has logged in with this address since the lock began.
     fn has_new_owner(&self, name: &str, lock: &UserLock) -> bool {
-        let holders = self.holders_of(UserName::without_prefix(name));
+        let holders = self.accounts().holders_of(UserName::without_prefix(name));
         holders.iter().any(|holder| {
             holder.address.seen() > lock.locked()
                 && !lock.accounts.contains(&AccountRef::of_row(holder.account).to_id())
@@ -155,7 +156,7 @@ pub(crate) fn lock(
         person.names.extend(spellings_to_keep(lock).cloned());
     }
     let ended = if locks_cover_accounts {
-        state.end_access(Scope::Lock(&person))
+        state.people_handler().end_access(Scope::Lock(&person))
     } else {
         state.lock_spellings(&lock_name, &person.names, caller)
     };
@@ -190,9 +191,9 @@ pub(crate) fn lock(
 
 fn find_user_to_lock(state: &State, given_name: &str, lock_name: &str) -> User {
     if state.has(Feature::Accounts) {
-        return state.find_user(given_name);
+        return state.people().find_user(given_name);
     }
-    let names = state.spellings_of(lock_name);
+    let names = state.people().spellings_of(lock_name);
     User { is_known: !names.is_empty(), names, accounts: Vec::new() }
 }
 
@@ -206,22 +207,23 @@ fn spellings_to_keep(lock: &UserLock) -> impl Iterator<Item = &String> {
 
 /// Records the event of a new lock, and returns the lock without storing it.
 fn start_lock(state: &mut State, user: String, caller: &Principal) -> UserLock {
-    state.record_change(FleetEventKind::UserLocked, &user, caller);
+    state.events.record_change(state.entry(), FleetEventKind::UserLocked, &user, caller);
     let lock = UserLock { user, locked_by: caller.name().to_owned(), ..UserLock::default() };
-    lock.with_locked(state.time).with_id_tokens_until(state.id_token_expiry(state.time))
+    lock.with_locked(state.time)
+        .with_id_tokens_until(state.management.id_token_expiry(&state.identity, state.time))
 }
 
-impl State {
+impl PeopleHandler<'_> {
     /// Level 4 stores an unlock for any name. Lower levels end only the locks that they have.
     pub(crate) fn stand_in_at_level_4(&mut self, name: &str) -> Option<UserLock> {
-        if !self.has(Feature::Accounts) {
+        if !self.entry.has(Feature::Accounts) {
             return None;
         }
         let is_reported_by_agent = self.management.has_orphaned_lock(name);
         let mut lock = self.management.locks.stored_or_new(name)?;
         if is_reported_by_agent {
-            lock.set_locked(self.time);
-            lock.set_id_tokens_until(self.time);
+            lock.set_locked(self.entry.time);
+            lock.set_id_tokens_until(self.entry.time);
         }
         Some(lock)
     }

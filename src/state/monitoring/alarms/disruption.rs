@@ -9,101 +9,100 @@
 use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
 use super::majority::{Scope, Share, disruption_severity};
+use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
-use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::muster_health::disconnection::region_event;
+use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
 
 const ONLY_OTHER_TIERS: &str = "production works again, but most clusters still have trouble, and their own incidents stay open";
 
-impl Fleet {
+impl Monitor<'_> {
     /// Starts the disruptions of absent clusters, and ends those that are over.
     pub(crate) fn update_disruptions(&mut self) {
-        if !self.monitoring.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return self.update_disruptions_at_level_8(None);
         }
 
-        let mut shares = self.shares();
-        let monitoring = &mut self.monitoring;
+        let mut shares = self.fleet.shares();
+
         // A region may have lost all its clusters.
-        for incident in monitoring.incidents.open_of(IncidentKind::RegionDisrupted) {
+        for incident in self.incidents.open_of(IncidentKind::RegionDisrupted) {
             shares.entry(Scope::Region(incident.subject.clone())).or_default();
         }
-        monitoring.absent_majorities.retain(|majority| {
+        self.monitoring.absent_majorities.retain(|majority| {
             let scope = majority.region.clone().map_or(Scope::Fleet, Scope::Region);
             shares.get(&scope).is_some_and(|share| share.is_mostly_absent())
         });
 
         for (scope, share) in shares {
             if share.is_mostly_absent() {
-                monitoring.observe_absent_majority(&scope, share);
+                self.observe_absent_majority(&scope, share);
             }
-            monitoring.end_disruption_if_stable(&scope, share);
+            self.end_disruption_if_stable(&scope, share);
         }
     }
 
     /// Starts or escalates a disruption, if most clusters share the outage that has just been confirmed.
     pub(crate) fn disrupt_by_outage(&mut self, id: &str, trouble: Trouble) {
-        let Some((_, cluster)) = self.get_shared(id) else { return };
+        let Some((_, cluster)) = self.fleet.get_shared(id) else { return };
         let severity = disruption_severity(cluster.tier());
-        let shares = self.shares();
+        let shares = self.fleet.shares();
 
         for scope in Scope::around(cluster.region()) {
             let share = shares.get(&scope).copied().unwrap_or_default();
-            if let Some(open) = self.monitoring.disruption(&scope) {
-                if self.monitoring.is_part_of(open, &cluster, trouble) {
+            if let Some(open) = self.disruption(&scope) {
+                if self.is_part_of(open, &cluster, trouble) {
                     let problem = open.problem().reason.clone();
-                    self.monitoring.raise_disruption(&scope, share, severity, problem);
+                    self.raise_disruption(&scope, share, severity, problem);
                 }
             } else if share.can_start_disruption()
                 && share.failing.clusters > share.absent.clusters
-                && !self.monitoring.is_covered_by_fleet(&scope)
+                && !self.is_covered_by_fleet(&scope)
             {
-                let problem = self.most_common_problem(scope.region());
+                let problem = self.fleet.most_common_problem(scope.region());
                 if !problem.is_empty() && Trouble::of_problem(&problem).resembles(trouble) {
-                    self.monitoring.raise_disruption(&scope, share, severity, problem);
+                    self.raise_disruption(&scope, share, severity, problem);
                 }
             }
         }
     }
-}
 
-impl Monitoring {
     fn disruption(&self, scope: &Scope) -> Option<&Incident> {
         self.incidents.find_open(scope.incident_kind(), scope.subject()).map(AsRef::as_ref)
     }
 
-    fn absent_majority(&self, scope: &Scope) -> Option<&AbsentMajority> {
-        self.absent_majorities.iter().find(|it| it.region.as_deref() == scope.region())
-    }
-
     /// A region gets no disruption while the fleet has one, or is about to get one.
     fn is_covered_by_fleet(&self, scope: &Scope) -> bool {
-        let is_imminent = self.absent_majority(&Scope::Fleet).is_some_and(|it| !it.is_announced);
+        let is_imminent =
+            self.monitoring.absent_majority(&Scope::Fleet).is_some_and(|it| !it.is_announced);
         *scope != Scope::Fleet && (is_imminent || self.disruption(&Scope::Fleet).is_some())
     }
 
     fn observe_absent_majority(&mut self, scope: &Scope, share: Share) {
-        let Some(majority) = self.absent_majority(scope) else {
+        let Some(majority) = self.monitoring.absent_majority(scope) else {
             let majority = AbsentMajority {
                 region: scope.region().map(str::to_owned),
                 ..AbsentMajority::default()
             };
-            self.absent_majorities.push(majority.with_since(self.now()));
+            self.monitoring.absent_majorities.push(majority.with_since(self.entry.time));
             return;
         };
         if majority.is_announced || self.is_covered_by_fleet(scope) {
             return;
         }
-        let observed = self.outages.available_time(scope.subject(), majority.since(), self.now());
-        if observed < self.confirmation_time() {
+        let observed = self.monitoring.outages.available_time(
+            scope.subject(),
+            majority.since(),
+            self.entry.time,
+        );
+        if observed < self.evaluator().confirmation_time() {
             return;
         }
 
-        for majority in &mut self.absent_majorities {
+        for majority in &mut self.monitoring.absent_majorities {
             majority.is_announced |= majority.region.as_deref() == scope.region();
         }
         if self.disruption(scope).is_some_and(|open| open.severity() == share.absent.severity) {
@@ -129,7 +128,7 @@ impl Monitoring {
         };
         let event =
             FleetEvent { reason: problem, ..disruption_event(kind, severity, scope, share) };
-        self.raise(scope.incident_kind(), scope.subject(), event, None);
+        self.incident_handler().raise(scope.incident_kind(), scope.subject(), event, None);
     }
 
     /// A critical disruption also ends if only clusters outside of production are left. No warning
@@ -143,8 +142,8 @@ impl Monitoring {
         }
 
         let calm_time =
-            self.incidents.mark_calm(scope.incident_kind(), scope.subject(), self.now());
-        if calm_time < self.stable_time() {
+            self.incidents.mark_calm(scope.incident_kind(), scope.subject(), self.entry.time);
+        if calm_time < self.evaluator().stable_time() {
             return;
         }
 
@@ -158,7 +157,7 @@ impl Monitoring {
             };
             disruption_event(kind, Severity::Info, scope, share)
         };
-        self.resolve(scope.incident_kind(), scope.subject(), end);
+        self.incident_handler().resolve(scope.incident_kind(), scope.subject(), end);
     }
 
     /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any other
@@ -173,7 +172,7 @@ impl Monitoring {
                 && was_absent_at(cluster, disruption.opened());
         }
 
-        let spells = self.recent_spells(cluster, self.now());
+        let spells = self.evaluator().recent_spells(cluster, self.entry.time);
         let mut own = spells.iter().filter(|it| !it.is_settled && it.trouble.resembles(trouble));
         own.any(|spell| spell.start <= disruption.opened())
     }
@@ -186,7 +185,7 @@ impl Monitoring {
             // The warnings about absent clusters come a little earlier than their disruption.
             if trouble == Trouble::Absence
                 && severity == Severity::Warning
-                && let Some(majority) = self.absent_majority(&scope)
+                && let Some(majority) = self.monitoring.absent_majority(&scope)
                 && was_absent_at(cluster, majority.since())
             {
                 return Some(format!(
@@ -209,6 +208,12 @@ impl Monitoring {
             }
         }
         None
+    }
+}
+
+impl Monitoring {
+    fn absent_majority(&self, scope: &Scope) -> Option<&AbsentMajority> {
+        self.absent_majorities.iter().find(|it| it.region.as_deref() == scope.region())
     }
 }
 

@@ -26,7 +26,7 @@ use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::time::{DurationExt as _, LogTime};
 
@@ -46,17 +46,17 @@ const NOT_UP_INTERVALS: u64 = 3;
 /// It needs a fourth good heartbeat, which may be a little late.
 const STABLE_AFTER: Duration = Duration::from_secs(195);
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The alarm that a cluster should have, given the rest of its `new` evaluation.
     pub(crate) fn evaluate_alarm(
-        &self,
+        self,
         cluster: &Cluster,
         new: &Evaluation,
         is_watched: bool,
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<Alarm> {
-        if !self.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return self.evaluate_alarm_at_level_8(cluster, new, is_watched, now, next);
         }
 
@@ -96,7 +96,7 @@ impl Monitoring {
 
     /// The trouble for which the state of the cluster raises the alarm.
     pub(crate) fn lasting_trouble(
-        &self,
+        self,
         cluster: &Cluster,
         new: &Evaluation,
         now: LogTime,
@@ -134,7 +134,7 @@ impl Monitoring {
 
     /// The current trouble of a cluster, if one of the three rules holds.
     fn confirmed_trouble(
-        &self,
+        self,
         cluster: &Cluster,
         new: &Evaluation,
         now: LogTime,
@@ -166,7 +166,7 @@ impl Monitoring {
         (is_due && self.is_down_too_long(&spells)).then_some(trouble)
     }
 
-    fn is_confirmed_alone(&self, cluster: &Cluster, trouble: Trouble) -> bool {
+    fn is_confirmed_alone(self, cluster: &Cluster, trouble: Trouble) -> bool {
         let Trouble::Down(component) = trouble else { return false };
         let mut spells = self.recent_spells(cluster, self.last_report(cluster));
         spells.retain(|spell| spell.trouble.may_be(component));
@@ -174,13 +174,13 @@ impl Monitoring {
     }
 
     /// Rules 1 and 2.
-    fn is_down_too_long(&self, failures: &[Spell]) -> bool {
+    fn is_down_too_long(self, failures: &[Spell]) -> bool {
         total(failures, |spell| spell.is_current) >= self.confirmation_time()
             || self.time_left(failures, self.scaled(DOWN_IN_WINDOW)).is_zero()
     }
 
     /// How much more trouble rule 3 needs, if it applies to this cluster.
-    fn time_left_until_rule_3(&self, cluster: &Cluster, spells: &[Spell]) -> Option<Duration> {
+    fn time_left_until_rule_3(self, cluster: &Cluster, spells: &[Spell]) -> Option<Duration> {
         // A loss has paged already, and the start of pachd at its end is no new outage.
         let has_paged = cluster.health.alarm().is_some_and(|alarm| alarm.stage == Stage::Urgent);
         if !cluster.has_agent() || has_paged {
@@ -195,13 +195,13 @@ impl Monitoring {
 
     /// How much the spells lack of the `needed` time. An outage that has paged and ended still counts,
     /// but a single restart after it is not enough for another page.
-    fn time_left(&self, spells: &[Spell], needed: Duration) -> Duration {
+    fn time_left(self, spells: &[Spell], needed: Duration) -> Duration {
         let in_total = needed.saturating_sub(total(spells, |_| true));
         let of_news = self.confirmation_time().saturating_sub(total(spells, |it| !it.is_settled));
         in_total.max(of_news)
     }
 
-    fn is_stable(&self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> bool {
+    fn is_stable(self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> bool {
         let mut periods = cluster.health.timeline().periods.iter();
         let last_trouble = periods.rfind(|period| Liveness::of(period) != Liveness::Excused);
         let recovered = last_trouble.and_then(Downtime::end).unwrap_or(LogTime::NEVER);
@@ -209,21 +209,21 @@ impl Monitoring {
         next.has_come(recovered + self.stable_time(), now) && !self.has_gap(cluster, now)
     }
 
-    pub(super) fn window(&self) -> Duration {
+    pub(super) fn window(self) -> Duration {
         self.scaled(WINDOW)
     }
 
     /// Trouble that has been observed for this long is more than a restart.
-    pub(super) fn confirmation_time(&self) -> Duration {
+    pub(super) fn confirmation_time(self) -> Duration {
         self.scaled(DOWN_IN_A_ROW)
     }
 
-    pub(super) fn stable_time(&self) -> Duration {
+    pub(super) fn stable_time(self) -> Duration {
         self.scaled(STABLE_AFTER)
     }
 
     /// Converts a time for the default grace period to the configured one.
-    fn scaled(&self, time: Duration) -> Duration {
+    fn scaled(self, time: Duration) -> Duration {
         self.grace().times(time.as_secs()).divided_by(60)
     }
 }

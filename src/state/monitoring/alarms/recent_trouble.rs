@@ -10,7 +10,7 @@ use crate::fleet::health::alarm::Trouble;
 use crate::fleet::health::timeline::Liveness;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::time::LogTime;
 
 /// A time in which a cluster was down or absent.
@@ -32,9 +32,9 @@ pub(super) fn total(spells: &[Spell], matches: impl Fn(&Spell) -> bool) -> Durat
     spells.iter().filter(|spell| matches(spell)).map(|spell| spell.length).sum()
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The spells in the window that ends at `until`, newest first.
-    pub(super) fn recent_spells(&self, cluster: &Cluster, until: LogTime) -> Vec<Spell> {
+    pub(super) fn recent_spells(self, cluster: &Cluster, until: LogTime) -> Vec<Spell> {
         let window_start = until - self.window();
         let mut spells = Vec::new();
         let mut is_current = true;
@@ -74,7 +74,9 @@ impl Monitoring {
             }
 
             let length = match trouble {
-                Trouble::Absence => self.outages.available_time(cluster.region(), start, end),
+                Trouble::Absence => {
+                    self.monitoring.outages.available_time(cluster.region(), start, end)
+                }
                 Trouble::Down(_) => end - start,
             };
             let is_settled = period.start() < cluster.health.alarm_ended();
@@ -91,12 +93,12 @@ impl Monitoring {
     }
 
     /// The troubles that have led to a confirmed outage.
-    pub(crate) fn contributing_troubles(&self, cluster: &Cluster) -> Vec<Trouble> {
-        if !self.has(Feature::ElapsedDowntime) {
+    pub(crate) fn contributing_troubles(self, cluster: &Cluster) -> Vec<Trouble> {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return self.contributing_troubles_at_level_8(cluster);
         }
 
-        let mut spells = self.recent_spells(cluster, self.now());
+        let mut spells = self.recent_spells(cluster, self.entry.time);
         spells.retain(|spell| !spell.is_settled);
         // A late heartbeat does not prepare anybody for the death of the agent.
         if total(&spells, |spell| spell.trouble == Trouble::Absence) < self.confirmation_time() {
@@ -106,7 +108,7 @@ impl Monitoring {
     }
 
     /// The failure that an absent agent has reported last, if that was shortly before its absence.
-    pub(crate) fn last_problem<'a>(&self, cluster: &'a Cluster) -> Option<&'a str> {
+    pub(crate) fn last_problem<'c>(self, cluster: &'c Cluster) -> Option<&'c str> {
         if !cluster.problem().is_empty() {
             return Some(cluster.problem());
         }
@@ -116,7 +118,7 @@ impl Monitoring {
     }
 
     /// The expiry of Muster's own license has one incident for the whole fleet. Returns when that ended.
-    pub(crate) fn license_expired_until(&self) -> LogTime {
+    pub(crate) fn license_expired_until(self) -> LogTime {
         let mut incidents = self.incidents.of_subject(IncidentKind::License, "");
         let expired = incidents.rfind(|it| it.problem().kind() == FleetEventKind::LicenseExpired);
         let Some(incident) = expired else { return LogTime::NEVER };

@@ -20,7 +20,7 @@ use crate::fleet::health::record::{
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::{CurrentDowntime, Liveness, Outage};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::monitoring::evidence::absence::Absence;
 use crate::time::{DurationExt as _, LogTime, TICK};
 
@@ -97,11 +97,11 @@ impl Earliest {
     }
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Evaluates a cluster at `now`. Also returns when that must be repeated, if no heartbeat
     /// arrives and nothing else changes.
-    pub fn evaluate(&self, cluster: &Cluster, now: LogTime) -> (Evaluation, Option<LogTime>) {
-        if !self.has(Feature::Timelines) {
+    pub fn evaluate(self, cluster: &Cluster, now: LogTime) -> (Evaluation, Option<LogTime>) {
+        if !self.entry.has(Feature::Timelines) {
             return self.evaluate_at_level_7(cluster, now);
         }
         let mut next = Earliest::default();
@@ -127,7 +127,7 @@ impl Monitoring {
 
     /// The start of an evaluation: what follows from the times of the heartbeats alone.
     pub(crate) fn evaluate_state(
-        &self,
+        self,
         cluster: &Cluster,
         maintenance_end: Option<LogTime>,
         now: LogTime,
@@ -149,7 +149,7 @@ impl Monitoring {
     }
 
     fn evaluate_timeline(
-        &self,
+        self,
         cluster: &Cluster,
         new: &mut Evaluation,
         maintenance_end: Option<LogTime>,
@@ -171,7 +171,7 @@ impl Monitoring {
 
     /// Adds the problems that the state of the cluster does not show to the `new` evaluation.
     pub(crate) fn evaluate_problems(
-        &self,
+        self,
         cluster: &Cluster,
         new: &mut Evaluation,
         now: LogTime,
@@ -186,8 +186,8 @@ impl Monitoring {
     }
 
     /// Evaluates a cluster that is in maintenance and is LATE or worse at `now`.
-    fn evaluate_maintenance_absence(&self, cluster: &Cluster, now: LogTime) -> MaintenanceAbsence {
-        if !self.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
+    fn evaluate_maintenance_absence(self, cluster: &Cluster, now: LogTime) -> MaintenanceAbsence {
+        if !self.entry.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
             return MaintenanceAbsence::None;
         }
         let was_healthy = cluster.health.status < Status::Late;
@@ -203,7 +203,7 @@ impl Monitoring {
 
     /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
     /// registration had been a heartbeat.
-    fn overdue_at(&self, cluster: &Cluster) -> LogTime {
+    fn overdue_at(self, cluster: &Cluster) -> LogTime {
         if cluster.last_heartbeat == LogTime::NEVER {
             let absence = self.absence_since(cluster, cluster.created_at);
             let lost = absence.next_status(Status::Missing, LogTime::NEVER);
@@ -213,14 +213,14 @@ impl Monitoring {
     }
 
     /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
-    fn unobserved_at(&self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
+    fn unobserved_at(self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
         let grace = self.grace();
         let absence = Absence::new(last_seen, self.interval(cluster), grace, Vec::new());
         let intervals_end = absence.expected_at(UNOBSERVED_INTERVALS) + absence.slack() + TICK;
         let periods_end = last_seen + grace.times(UNOBSERVED_PERIODS);
 
         let mut deadline = intervals_end.max(periods_end);
-        for outage in self.outages.since("", last_seen) {
+        for outage in self.monitoring.outages.since("", last_seen) {
             if outage.start <= deadline && outage.duration() >= grace {
                 deadline += outage.end - outage.start.max(last_seen);
                 // The cluster needs time to notice that the group is back.
@@ -231,8 +231,8 @@ impl Monitoring {
     }
 
     /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
-    pub(crate) fn restarts_until(&self, cluster: &Cluster) -> Option<LogTime> {
-        if cluster.report.is_some() || !self.has(Feature::Incidents) {
+    pub(crate) fn restarts_until(self, cluster: &Cluster) -> Option<LogTime> {
+        if cluster.report.is_some() || !self.entry.has(Feature::Incidents) {
             return None;
         }
 
@@ -246,7 +246,7 @@ impl Monitoring {
 
     /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
     /// at least an hour: pachd sends no more, whatever the interval of an agent beside it is.
-    fn rejected_until(&self, cluster: &Cluster) -> Option<LogTime> {
+    fn rejected_until(self, cluster: &Cluster) -> Option<LogTime> {
         let rejected = cluster.health.secret_rejected();
         if rejected == LogTime::NEVER {
             return None;
@@ -257,11 +257,11 @@ impl Monitoring {
     }
 
     /// Whether a heartbeat with a wrong secret has arrived recently.
-    pub fn is_secret_rejected(&self, cluster: &Cluster, now: LogTime) -> bool {
+    pub fn is_secret_rejected(self, cluster: &Cluster, now: LogTime) -> bool {
         cluster.health.is_locked_out() || self.rejected_until(cluster).is_some_and(|it| now < it)
     }
 
-    fn evaluate_status(&self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> Status {
+    fn evaluate_status(self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> Status {
         if cluster.last_heartbeat == LogTime::NEVER {
             return Status::Pending;
         }
@@ -285,7 +285,7 @@ impl Monitoring {
     }
 
     /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
-    pub fn silenced_by(&self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
+    pub fn silenced_by(self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
         if self.maintenance_end(cluster, now).is_some() {
             return Some("maintenance");
         }
@@ -294,7 +294,7 @@ impl Monitoring {
 
     /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
     /// fell silent during it, a maintenance lasts until the next heartbeat is missing.
-    pub fn maintenance_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+    pub fn maintenance_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
         if let Some(end) = self.planned_end(cluster, now) {
             return Some(end);
         }
@@ -310,7 +310,7 @@ impl Monitoring {
     }
 
     /// When the first heartbeat after a maintenance that has `ended` counts as missing.
-    fn return_deadline(&self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
+    fn return_deadline(self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
         let last_due = ended - (ended - cluster.last_seen()).remainder(self.interval(cluster));
 
         let absence = self.absence_since(cluster, last_due);
@@ -322,17 +322,17 @@ impl Monitoring {
         Some(deadline.max(earliest))
     }
 
-    fn planned_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        self.maintenance.end_for(cluster).filter(|end| *end > now)
+    fn planned_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+        self.monitoring.maintenance.end_for(cluster).filter(|end| *end > now)
     }
 
     /// The time since the last heartbeat of a cluster that is available.
-    pub fn absence(&self, cluster: &Cluster) -> Absence {
+    pub fn absence(self, cluster: &Cluster) -> Absence {
         self.absence_since(cluster, cluster.last_seen())
     }
 
-    pub(crate) fn absence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
-        if !self.has(Feature::Incidents) {
+    pub(crate) fn absence_since(self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
+        if !self.entry.has(Feature::Incidents) {
             return self.absence_at_level_2(cluster, last_heartbeat);
         }
 
@@ -341,11 +341,11 @@ impl Monitoring {
     }
 
     pub(crate) fn excusing_outages(
-        &self,
+        self,
         cluster: &Cluster,
         last_heartbeat: LogTime,
     ) -> Vec<Outage> {
-        let mut outages = self.outages.since(cluster.region(), last_heartbeat);
+        let mut outages = self.monitoring.outages.since(cluster.region(), last_heartbeat);
         if !cluster.problem().is_empty() {
             // An outage is no excuse if the agent has reported since then that the cluster is down.
             outages.retain(|outage| outage.end > self.last_report(cluster));
@@ -354,18 +354,18 @@ impl Monitoring {
     }
 
     /// The time in which flapping clusters change their state often.
-    fn flapping_span(&self, cluster: &Cluster) -> Duration {
+    fn flapping_span(self, cluster: &Cluster) -> Duration {
         self.interval(cluster).times(10).max(self.grace().times(60))
     }
 
     /// The expected time between two heartbeats.
-    pub(crate) fn interval(&self, cluster: &Cluster) -> Duration {
+    pub(crate) fn interval(self, cluster: &Cluster) -> Duration {
         Duration::from_millis(self.interval_ms(cluster).0)
     }
 
     /// The expected time between two heartbeats in milliseconds, and where it comes from.
-    pub fn interval_ms(&self, cluster: &Cluster) -> (u64, IntervalSource) {
-        if !self.has(Feature::Incidents) {
+    pub fn interval_ms(self, cluster: &Cluster) -> (u64, IntervalSource) {
+        if !self.entry.has(Feature::Incidents) {
             return interval_ms_at_level_2(cluster);
         }
 

@@ -1,4 +1,4 @@
-//! The stored health of each cluster, its evaluation, and the counts for the whole fleet.
+//! The evaluation of the health that each cluster should have.
 
 pub mod evaluation;
 pub(crate) mod protection;

@@ -11,13 +11,13 @@ use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::monitoring::evidence::absence::Absence;
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The condition that makes a cluster with this `status` unprotected at `now`.
     pub(crate) fn evaluate_protection(
-        &self,
+        self,
         cluster: &Cluster,
         status: Status,
         now: LogTime,
@@ -26,7 +26,7 @@ impl Monitoring {
         let protection = cluster.health.protection()?;
         let current = cluster.health.unprotected();
         let renewed = protection.renewed();
-        let outages = self.outages.since(cluster.region(), renewed);
+        let outages = self.monitoring.outages.since(cluster.region(), renewed);
         let absence = Absence::new(renewed, protection.period(), self.grace(), outages);
         let missing = absence.next_status(Status::Late, LogTime::NEVER);
         let is_absent = missing.is_some_and(|(_, at)| next.has_come(at, now));
@@ -55,8 +55,8 @@ impl Monitoring {
     }
 
     /// Whether the condition fails as a mere consequence of an outage.
-    fn fails_in_outages(&self, kind: ConditionKind, has_reported_outage: bool) -> bool {
-        if !self.has(Feature::Timelines) {
+    fn fails_in_outages(self, kind: ConditionKind, has_reported_outage: bool) -> bool {
+        if !self.entry.has(Feature::Timelines) {
             return self.fails_in_outages_at_level_7(kind, has_reported_outage);
         }
         // A login that cannot start fails both a probe and the condition `client`.
@@ -73,10 +73,10 @@ impl Monitoring {
     }
 
     /// A new failure comes first, then the current cause, and then the most basic one.
-    fn lasting_failures<'p>(&self, protection: &'p Protection) -> Vec<&'p FailedCondition> {
+    fn lasting_failures<'p>(self, protection: &'p Protection) -> Vec<&'p FailedCondition> {
         let mut lasting: Vec<&FailedCondition> =
             protection.failures.iter().filter(|failure| failure.tolerated().is_zero()).collect();
-        if !self.has(Feature::CompleteConditions) {
+        if !self.entry.has(Feature::CompleteConditions) {
             return lasting;
         }
         lasting.sort_by_key(|failure| (!failure.is_unannounced, failure.kind != protection.cause));

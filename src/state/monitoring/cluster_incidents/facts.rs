@@ -6,25 +6,25 @@
 use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
 use crate::events::cluster_event;
+use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage};
 use crate::fleet::health::conditions;
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
-use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
 use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::sentences::UNOBSERVED;
+use crate::monitoring::{Evaluator, Monitor};
 use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
 
-impl Fleet {
+impl Monitor<'_> {
     /// Changes the health of a cluster to what it should be now.
-    pub(crate) fn evaluate(&mut self, id: &str, now: LogTime) {
-        let Some(cluster) = self.get(id) else { return };
-        let (new, _) = self.monitoring.evaluate(cluster, now);
+    pub(crate) fn update_if_changed(&mut self, id: &str, now: LogTime) {
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let (new, _) = self.evaluator().evaluate(cluster, now);
         if new != cluster.health.evaluation() {
             self.update_health(id, None, now);
         }
@@ -33,29 +33,29 @@ impl Fleet {
     /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem that an
     /// incident names, even if the health stays the same.
     pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
-        if !self.monitoring.has(Feature::Timelines) {
+        if !self.entry.has(Feature::Timelines) {
             return self.record_arrival_at_level_7(id, arrival);
         }
 
-        self.update_health(id, arrival, self.monitoring.now());
+        self.update_health(id, arrival, self.entry.time);
     }
 
     fn update_health(&mut self, id: &str, arrival: Option<FleetEvent>, now: LogTime) {
-        if !self.monitoring.has(Feature::Timelines) {
+        if !self.entry.has(Feature::Timelines) {
             return self.update_health_at_level_7(id, now);
         }
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
         let old = cluster.health.evaluation();
 
         // The alarm follows from the timeline, so that comes first.
-        self.record_liveness(id, self.monitoring.liveness(cluster, now), now);
-        let Some(cluster) = self.get(id) else { return };
-        let (new, _) = self.monitoring.evaluate(cluster, now);
+        self.record_liveness(id, self.evaluator().liveness(cluster, now), now);
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let (new, _) = self.evaluator().evaluate(cluster, now);
 
         if new.stores_muting {
             self.store_muting(id);
         }
-        self.modify(id, |cluster| cluster.health.apply(new, now));
+        self.fleet.modify(id, |cluster| cluster.health.apply(new, now));
         self.follow_alarm(id, old.alarm, new.alarm, now);
         self.record_facts(id, arrival, old);
         if new.ends_muting {
@@ -65,9 +65,9 @@ impl Fleet {
 
     /// Records how the health of a cluster differs from the `old` one, and updates its incidents.
     pub(crate) fn record_facts(&mut self, id: &str, arrival: Option<FleetEvent>, old: Evaluation) {
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
         let mut facts = Vec::from_iter(arrival);
-        facts.extend(self.monitoring.facts(id, cluster, old));
+        facts.extend(self.facts(id, cluster, old));
         self.update_incidents(id, facts);
     }
 
@@ -77,7 +77,7 @@ impl Fleet {
         let is_paging = |alarm: &Alarm| alarm.is_confirmed() && alarm.is_watched;
         let newly_confirmed =
             if old.as_ref().is_some_and(is_paging) { None } else { new.filter(is_paging) };
-        if !self.monitoring.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return self.follow_alarm_at_level_8(id, newly_confirmed);
         }
 
@@ -86,10 +86,11 @@ impl Fleet {
         }
         match (old, new) {
             (Some(old), None) if old.stage >= Stage::Urgent => {
-                self.modify(id, |it| it.health.irregular.get_or_insert_default().alarm_ended = now);
+                self.fleet
+                    .modify(id, |it| it.health.irregular.get_or_insert_default().alarm_ended = now);
             }
             (Some(old), Some(new)) if old.has_recovered && !new.has_recovered && new.is_watched => {
-                self.monitoring.incidents.note_relapse(IncidentKind::ClusterUnheard, id);
+                self.incidents.note_relapse(IncidentKind::ClusterUnheard, id);
             }
             _ => {}
         }
@@ -98,21 +99,19 @@ impl Fleet {
     /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
     /// changes an incident is the event of that change.
     pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
-        if !self.monitoring.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return;
         }
-        let Some((id, cluster)) = self.get_shared(id) else { return };
+        let Some((id, cluster)) = self.fleet.get_shared(id) else { return };
 
-        self.monitoring.update_each_incident(&id, &cluster, facts);
-        let is_open = |kind| self.monitoring.incidents.find_open(kind, &id).is_some();
+        self.update_each_incident(&id, &cluster, facts);
+        let is_open = |kind| self.incidents.find_open(kind, &id).is_some();
         let has_incidents = CLUSTER_KINDS.into_iter().any(is_open);
         if has_incidents != cluster.health.has_incidents {
-            self.modify(&id, |cluster| cluster.health.has_incidents = has_incidents);
+            self.fleet.modify(&id, |cluster| cluster.health.has_incidents = has_incidents);
         }
     }
-}
 
-impl Monitoring {
     /// The events for all differences between the health of a cluster and the `old` one.
     fn facts(&self, id: &str, cluster: &Cluster, old: Evaluation) -> Vec<FleetEvent> {
         use FleetEventKind as Kind;
@@ -140,78 +139,11 @@ impl Monitoring {
             ),
         ];
         let facts = facts.into_iter().filter(|(has_happened, _)| *has_happened);
-        facts.map(|(_, kind)| self.fact(kind, id, cluster, old.status)).collect()
-    }
-
-    /// The event of this kind, with the details that the kind has. `old` is the previous state.
-    pub(crate) fn fact(
-        &self,
-        kind: FleetEventKind,
-        id: &str,
-        cluster: &Cluster,
-        old: Status,
-    ) -> FleetEvent {
-        let event = cluster_event(kind, id, cluster);
-        let status = cluster.health.status;
-        if kind == FleetEventKind::ClusterUnprotected {
-            let current =
-                conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
-            return FleetEvent {
-                current,
-                reason: cluster.health.unprotected_reason().to_owned(),
-                ..event
-            };
-        }
-
-        if kind == FleetEventKind::ClusterProbeWarning {
-            let reason = cluster.probe_warning().unwrap_or(cluster.problem()).to_owned();
-            return FleetEvent { reason, ..event };
-        }
-
-        let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
-        if !is_unobserved && kind != event_kind(status) {
-            return event;
-        }
-
-        let unreachable =
-            self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
-        let cause = self.cause(cluster, self.now());
-        let (reason, last_problem) = self.reported_problems(cluster, &cause);
-        // The heartbeats that have reported that problem are not missing.
-        let last_seen =
-            if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
-        let last_seen = last_seen.max(cluster.created_at);
-        let event = FleetEvent {
-            last_problem: last_problem.unwrap_or_default().to_owned(),
-            previous: old.name().to_owned(),
-            current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
-            reason: reason.to_owned(),
-            cause: cause.kind.into(),
-            missed: self.absence_since(cluster, last_seen).missed(self.now()),
-            unreachable: unreachable.collect::<Vec<_>>().join(", "),
-            ..event
-        };
-        event.with_duration(self.now() - last_seen)
-    }
-
-    /// The current problem of a cluster. Without one, also what its agent has reported last.
-    fn reported_problems<'c>(
-        &self,
-        cluster: &'c Cluster,
-        cause: &'c Cause,
-    ) -> (&'c str, Option<&'c str>) {
-        if !self.has(Feature::ElapsedDowntime) {
-            return (self.reported_problem_at_level_8(cluster, cause), None);
-        }
-        if cause.problem.is_empty() {
-            ("", self.last_problem(cluster))
-        } else {
-            (&cause.problem, None)
-        }
+        facts.map(|(_, kind)| self.evaluator().fact(kind, id, cluster, old.status)).collect()
     }
 
     fn update_each_incident(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
-        let silenced_by = self.silenced_by(cluster, self.now());
+        let silenced_by = self.evaluator().silenced_by(cluster, self.entry.time);
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
         }
@@ -221,7 +153,7 @@ impl Monitoring {
             && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
         {
             let end = closure(incident, "replaced", "another condition has failed");
-            self.resolve(IncidentKind::ClusterUnprotected, id, end);
+            self.incident_handler().resolve(IncidentKind::ClusterUnprotected, id, end);
         }
 
         if cluster.health.has_confirmed_outage()
@@ -229,7 +161,7 @@ impl Monitoring {
         {
             let end = closure(incident, "replaced", "the cluster has a confirmed outage");
             take(&mut facts, &[FleetEventKind::ClusterFlappingEnded]);
-            self.resolve(IncidentKind::ClusterFlapping, id, end);
+            self.incident_handler().resolve(IncidentKind::ClusterFlapping, id, end);
         }
 
         for kind in CLUSTER_KINDS {
@@ -265,10 +197,11 @@ impl Monitoring {
             && !is_silenced
         {
             if self.incidents.is_news(kind, id, problem_kind, severity) {
-                let fact = take(facts, &[problem_kind])
-                    .unwrap_or_else(|| self.fact(problem_kind, id, cluster, cluster.health.status));
+                let fact = take(facts, &[problem_kind]).unwrap_or_else(|| {
+                    self.evaluator().fact(problem_kind, id, cluster, cluster.health.status)
+                });
                 let event = FleetEvent { severity: severity.into(), ..fact };
-                self.raise(kind, id, event, Some(cluster));
+                self.incident_handler().raise(kind, id, event, Some(cluster));
             }
             return;
         }
@@ -280,7 +213,7 @@ impl Monitoring {
             None if problem.is_some() => self.silencing(incident, cluster),
             None => resolution(incident, ending.reason),
         };
-        self.resolve(kind, id, event);
+        self.incident_handler().resolve(kind, id, event);
     }
 
     /// Records the deletion of a cluster, which resolves its incidents.
@@ -292,7 +225,7 @@ impl Monitoring {
                 let event = deletion.take();
                 let event = event
                     .unwrap_or_else(|| closure(incident, "deleted", "the cluster was deleted"));
-                self.resolve(kind, &id, event);
+                self.incident_handler().resolve(kind, &id, event);
             }
         }
         if let Some(deletion) = deletion {
@@ -303,10 +236,79 @@ impl Monitoring {
     /// Resolves the incidents of all clusters, after all clusters were deleted.
     pub(crate) fn resolve_all_clusters(&mut self, principal: &str) {
         for kind in CLUSTER_KINDS {
-            self.update_all(kind, Vec::new(), |incident| FleetEvent {
+            self.incident_handler().update_all(kind, Vec::new(), |incident| FleetEvent {
                 principal: principal.to_owned(),
                 ..closure(incident, "deleted", "the cluster was deleted")
             });
+        }
+    }
+}
+
+impl Evaluator<'_> {
+    /// The event of this kind, with the details that the kind has. `old` is the previous state.
+    pub(crate) fn fact(
+        self,
+        kind: FleetEventKind,
+        id: &str,
+        cluster: &Cluster,
+        old: Status,
+    ) -> FleetEvent {
+        let event = cluster_event(kind, id, cluster);
+        let status = cluster.health.status;
+        if kind == FleetEventKind::ClusterUnprotected {
+            let current =
+                conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
+            return FleetEvent {
+                current,
+                reason: cluster.health.unprotected_reason().to_owned(),
+                ..event
+            };
+        }
+
+        if kind == FleetEventKind::ClusterProbeWarning {
+            let reason = cluster.probe_warning().unwrap_or(cluster.problem()).to_owned();
+            return FleetEvent { reason, ..event };
+        }
+
+        let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
+        if !is_unobserved && kind != event_kind(status) {
+            return event;
+        }
+
+        let unreachable =
+            self.monitoring.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
+        let cause = self.cause(cluster, self.entry.time);
+        let (reason, last_problem) = self.reported_problems(cluster, &cause);
+        // The heartbeats that have reported that problem are not missing.
+        let last_seen =
+            if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
+        let last_seen = last_seen.max(cluster.created_at);
+        let event = FleetEvent {
+            last_problem: last_problem.unwrap_or_default().to_owned(),
+            previous: old.name().to_owned(),
+            current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
+            reason: reason.to_owned(),
+            cause: cause.kind.into(),
+            missed: self.absence_since(cluster, last_seen).missed(self.entry.time),
+            unreachable: unreachable.collect::<Vec<_>>().join(", "),
+            ..event
+        };
+        event.with_duration(self.entry.time - last_seen)
+    }
+
+    /// The current problem of a cluster. Without one, also what its agent has reported last.
+    fn reported_problems<'c>(
+        self,
+        cluster: &'c Cluster,
+        cause: &'c Cause,
+    ) -> (&'c str, Option<&'c str>) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
+            return (self.reported_problem_at_level_8(cluster, cause), None);
+        }
+        if cause.problem.is_empty() {
+            ("", self.last_problem(cluster))
+        } else {
+            (&cause.problem, None)
         }
     }
 }
@@ -380,16 +382,16 @@ fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, 
     }
 }
 
-impl Monitoring {
+impl Monitor<'_> {
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
     pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
-        let now = self.now();
+        let now = self.entry.time;
         let time_left = |end: LogTime| match (end - now).started_seconds() {
             0 => String::new(),
             seconds => format!(" for {}", format_seconds(seconds)),
         };
 
-        if let Some(end) = self.maintenance_end(cluster, now) {
+        if let Some(end) = self.evaluator().maintenance_end(cluster, now) {
             let why = format!("the cluster is in maintenance{}", time_left(end));
             return closure(incident, "maintenance", &why);
         }

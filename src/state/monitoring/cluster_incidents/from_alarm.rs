@@ -15,11 +15,11 @@ use crate::fleet::health::timeline::Liveness;
 use crate::incidents::changes::Start;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Monitor;
 
 const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
 
-impl Monitoring {
+impl Monitor<'_> {
     /// Opens, changes or resolves the incident. If one of the `facts` describes that change, it is
     /// removed and becomes the event of the update.
     pub(crate) fn update_alarm_incident(
@@ -29,7 +29,7 @@ impl Monitoring {
         is_silenced: bool,
         facts: &mut Vec<FleetEvent>,
     ) {
-        if !self.has(Feature::Timelines) {
+        if !self.entry.has(Feature::Timelines) {
             return self.update_unheard_incident_at_level_7(id, cluster, is_silenced, facts);
         }
 
@@ -59,7 +59,7 @@ impl Monitoring {
             let shared_page = self.shared_page(cluster, &event, is_new_trouble);
             let start =
                 Start { cluster: Some(cluster), has_new_trouble: is_new_trouble, shared_page };
-            self.raise_again(INCIDENT, id, event, start);
+            self.incident_handler().raise_again(INCIDENT, id, event, start);
             self.note_troubles(id, cluster, alarm);
         } else if let Some(incident) = &open
             && !is_up
@@ -68,7 +68,7 @@ impl Monitoring {
         }
 
         if is_up {
-            self.incidents.mark_calm(INCIDENT, id, self.now());
+            self.incidents.mark_calm(INCIDENT, id, self.entry.time);
         } else {
             self.incidents.end_calm(INCIDENT, id);
         }
@@ -84,7 +84,7 @@ impl Monitoring {
         event: &FleetEvent,
         is_new_trouble: bool,
     ) -> Option<String> {
-        if !self.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return self.disruption_page_at_level_8(cluster, event, is_new_trouble);
         }
         self.disruption_page(cluster, event.severity())
@@ -94,7 +94,7 @@ impl Monitoring {
     fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
         let mut event = self.outage_fact(id, cluster);
         event.set_severity(alarm.severity(cluster.tier()));
-        if !self.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return event;
         }
 
@@ -105,10 +105,10 @@ impl Monitoring {
                 kind: Kind::ClusterMissing.into(),
                 current: Status::Missing.name().to_owned(),
                 severity: event.severity,
-                ..self.fact(Kind::ClusterLate, id, cluster, health.status)
+                ..self.evaluator().fact(Kind::ClusterLate, id, cluster, health.status)
             };
         }
-        event.with_time(self.now())
+        event.with_time(self.entry.time)
     }
 
     /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
@@ -124,7 +124,7 @@ impl Monitoring {
             Status::Healthy | Status::Recovering | Status::Late => Kind::ClusterDown,
         };
 
-        let mut event = self.fact(kind, id, cluster, health.status);
+        let mut event = self.evaluator().fact(kind, id, cluster, health.status);
         if kind == Kind::ClusterDown {
             let last_failure = health.timeline().last_failure().map_or("", |it| &it.problem);
             let reason = if is_down { cluster.problem() } else { last_failure };
@@ -139,7 +139,9 @@ impl Monitoring {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
         if incident.troubles.is_empty() && alarm.is_confirmed() {
-            names.extend(self.contributing_troubles(cluster).into_iter().map(Trouble::name));
+            names.extend(
+                self.evaluator().contributing_troubles(cluster).into_iter().map(Trouble::name),
+            );
         }
         self.incidents.add_troubles(incident.id, names);
     }
@@ -152,7 +154,7 @@ impl Monitoring {
             None if incident.calm_since().is_some() => recovery(incident, cluster),
             None => resolution(incident, "no heartbeat is missing"),
         };
-        self.resolve(INCIDENT, id, end);
+        self.incident_handler().resolve(INCIDENT, id, end);
     }
 }
 

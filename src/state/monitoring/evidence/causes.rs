@@ -5,7 +5,7 @@ use muster_log::DowntimeCause;
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::time::LogTime;
 
 /// Why a cluster is LATE or worse.
@@ -16,10 +16,10 @@ pub(crate) struct Cause {
     pub(crate) problem: String,
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Whether heartbeats have stopped, so that the last report of the agent is outdated.
-    pub fn is_absent(&self, cluster: &Cluster, now: LogTime) -> bool {
-        if !self.has(Feature::Timelines) {
+    pub fn is_absent(self, cluster: &Cluster, now: LogTime) -> bool {
+        if !self.entry.has(Feature::Timelines) {
             return self.is_absent_at_level_7(cluster, now);
         }
 
@@ -31,13 +31,13 @@ impl Monitoring {
     }
 
     /// The last problem of an agent that has fallen silent may be over.
-    pub(crate) fn has_current_problem(&self, cluster: &Cluster, now: LogTime) -> bool {
+    pub(crate) fn has_current_problem(self, cluster: &Cluster, now: LogTime) -> bool {
         let is_reported = !cluster.problem().is_empty() && !self.is_absent(cluster, now);
         is_reported || cluster.health.is_locked_out()
     }
 
-    pub(crate) fn cause(&self, cluster: &Cluster, now: LogTime) -> Cause {
-        if !self.has(Feature::Probes) {
+    pub(crate) fn cause(self, cluster: &Cluster, now: LogTime) -> Cause {
+        if !self.entry.has(Feature::Probes) {
             return Cause::default();
         }
 

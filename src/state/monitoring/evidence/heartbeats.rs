@@ -18,7 +18,7 @@ use crate::fleet::health::record::GapKind;
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::time::{DurationExt as _, LogTime};
 
 /// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
@@ -49,15 +49,15 @@ pub(crate) struct HeartbeatChange {
     pub(crate) auth_changed: bool,
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Completes a heartbeat of pachd with the report of the agent, and one of the agent with what
     /// only pachd knows.
-    pub(crate) fn merge_senders<'a>(
-        &self,
+    pub(crate) fn merge_senders<'c>(
+        self,
         cluster: &mut Cluster,
-        heartbeat: &'a Beat,
+        heartbeat: &'c Beat,
         now: LogTime,
-    ) -> Cow<'a, Beat> {
+    ) -> Cow<'c, Beat> {
         let Some(report) = &heartbeat.report else {
             return self.complete_pachd_heartbeat(cluster, heartbeat, now);
         };
@@ -71,12 +71,12 @@ impl Monitoring {
     }
 
     /// Adds the stored report of the agent, so that a heartbeat of pachd does not remove it.
-    fn complete_pachd_heartbeat<'a>(
-        &self,
+    fn complete_pachd_heartbeat<'c>(
+        self,
         cluster: &mut Cluster,
-        heartbeat: &'a Beat,
+        heartbeat: &'c Beat,
         now: LogTime,
-    ) -> Cow<'a, Beat> {
+    ) -> Cow<'c, Beat> {
         cluster.health.change_irregular(|it| it.locked_out = LogTime::NEVER);
         let Some(mut report) = cluster.report.as_ref().map(|it| it.to_proto()) else {
             return Cow::Borrowed(heartbeat);
@@ -107,7 +107,7 @@ impl Monitoring {
     /// Updates the health of a cluster before its heartbeat is stored. Returns `None` in the usual
     /// case that only the time of the last heartbeat changes.
     pub(crate) fn observe_heartbeat(
-        &self,
+        self,
         cluster: &mut Cluster,
         heartbeat: &Beat,
         now: LogTime,
@@ -126,7 +126,7 @@ impl Monitoring {
             let before = cluster.counted_by();
             let interval = self.interval(cluster);
             change = self.observe_change(cluster, heartbeat, now, before);
-            is_faster = self.has(Feature::Incidents) && self.interval(cluster) < interval;
+            is_faster = self.entry.has(Feature::Incidents) && self.interval(cluster) < interval;
         }
 
         if is_faster {
@@ -143,7 +143,7 @@ impl Monitoring {
 
     /// Whether the heartbeat only confirms what is stored: the agent of a working cluster repeats its
     /// report. A replica may decide that from an old state, because only the speed of the write depends on it.
-    pub fn is_routine(&self, cluster: &Cluster, heartbeat: &Beat, now: LogTime) -> bool {
+    pub fn is_routine(self, cluster: &Cluster, heartbeat: &Beat, now: LogTime) -> bool {
         let (Some(report), Some(stored)) = (&heartbeat.report, &cluster.report) else {
             return false;
         };
@@ -162,8 +162,8 @@ impl Monitoring {
     }
 
     /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.
-    fn is_unsettled(&self, cluster: &Cluster) -> bool {
-        if !self.has(Feature::Timelines) {
+    fn is_unsettled(self, cluster: &Cluster) -> bool {
+        if !self.entry.has(Feature::Timelines) {
             return false;
         }
 
@@ -172,10 +172,10 @@ impl Monitoring {
 
     /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
     /// again.
-    fn observe_gap(&self, cluster: &mut Cluster, now: LogTime) -> bool {
+    fn observe_gap(self, cluster: &mut Cluster, now: LogTime) -> bool {
         let gap = now - cluster.last_heartbeat;
         let was_available =
-            self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
+            self.monitoring.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
         let is_regular = gap >= self.grace().divided_by(2) && was_available;
         let kind = if is_regular { GapKind::Regular } else { GapKind::Irregular };
 
@@ -189,7 +189,7 @@ impl Monitoring {
 
     /// Stores the report of a heartbeat, and updates the state. Returns what has changed.
     fn observe_change(
-        &self,
+        self,
         cluster: &mut Cluster,
         heartbeat: &Beat,
         now: LogTime,
@@ -243,7 +243,7 @@ impl Monitoring {
     }
 
     /// The state of a cluster with a problem counts from its last good heartbeat.
-    fn observe_problem(&self, cluster: &mut Cluster, now: LogTime) {
+    fn observe_problem(self, cluster: &mut Cluster, now: LogTime) {
         let is_new_problem = cluster.health.available_until() == LogTime::NEVER;
         if is_new_problem {
             // The agent may be new, and then the last heartbeat was sent at another interval.
@@ -255,15 +255,15 @@ impl Monitoring {
         if cluster.last_heartbeat == LogTime::NEVER {
             cluster.health.set_status(Status::Healthy, now);
             cluster.health.overdue = false;
-            if self.has(Feature::Incidents) {
+            if self.entry.has(Feature::Incidents) {
                 cluster.health.alerted = false;
             }
         }
     }
 
     /// A heartbeat without a problem ends the absence of a cluster.
-    fn observe_working(&self, cluster: &mut Cluster, now: LogTime) {
-        if !self.has(Feature::Timelines) {
+    fn observe_working(self, cluster: &mut Cluster, now: LogTime) {
+        if !self.entry.has(Feature::Timelines) {
             return self.observe_working_at_level_7(cluster, now);
         }
 

@@ -11,20 +11,20 @@ use muster_types::v1::ProbeOutcome;
 
 use super::absence::Absence;
 use super::heartbeats::REPORT_LIFETIME;
+use crate::fleet::Cluster;
 use crate::fleet::health::record::INTERVAL_DEFAULT_MS;
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::{Liveness, Outage, excused_period};
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::Earliest;
+use crate::monitoring::{Evaluator, Monitor};
 use crate::time::{LogTime, TICK};
 
 const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The last heartbeat that says whether the cluster works.
-    pub fn last_report(&self, cluster: &Cluster) -> LogTime {
+    pub fn last_report(self, cluster: &Cluster) -> LogTime {
         if self.is_pachd_ignored(cluster) {
             return cluster.health.agent_seen();
         }
@@ -33,8 +33,8 @@ impl Monitoring {
 
     /// Whether the last heartbeat came from pachd, although Muster expects those of an agent. An
     /// operator who removes the agent can end that by setting pachd's interval.
-    fn is_pachd_ignored(&self, cluster: &Cluster) -> bool {
-        if !self.has(Feature::Timelines) {
+    fn is_pachd_ignored(self, cluster: &Cluster) -> bool {
+        if !self.entry.has(Feature::Timelines) {
             return false;
         }
 
@@ -45,7 +45,7 @@ impl Monitoring {
 
     /// Whether the agent is silent, so that a heartbeat of pachd changes nothing. An agent that only
     /// monitors its cluster counts as removed after a day.
-    pub(crate) fn waits_for_agent(&self, cluster: &Cluster, now: LogTime) -> bool {
+    pub(crate) fn waits_for_agent(self, cluster: &Cluster, now: LogTime) -> bool {
         if !self.is_pachd_ignored(cluster) || !cluster.health.timeline().liveness().is_unknown() {
             return false;
         }
@@ -54,13 +54,13 @@ impl Monitoring {
     }
 
     /// The time since the last report.
-    pub(crate) fn report_absence(&self, cluster: &Cluster) -> Absence {
+    pub(crate) fn report_absence(self, cluster: &Cluster) -> Absence {
         self.absence_since(cluster, self.last_report(cluster))
     }
 
     /// Whether a heartbeat has not arrived, even if an outage of Muster excuses that.
-    pub(crate) fn has_gap(&self, cluster: &Cluster, now: LogTime) -> bool {
-        if !self.has(Feature::Timelines) {
+    pub(crate) fn has_gap(self, cluster: &Cluster, now: LogTime) -> bool {
+        if !self.entry.has(Feature::Timelines) {
             return false;
         }
         let last = self.last_report(cluster).max(cluster.created_at);
@@ -74,12 +74,12 @@ impl Monitoring {
 
     /// The liveness of a cluster at `now`. An excused gap is noticed only when it ends, so that an
     /// outage of Muster does not cause a log entry for each cluster.
-    pub fn liveness(&self, cluster: &Cluster, now: LogTime) -> Liveness {
+    pub fn liveness(self, cluster: &Cluster, now: LogTime) -> Liveness {
         self.evaluate_liveness(cluster, now, &mut Earliest::default())
     }
 
     pub(crate) fn evaluate_liveness(
-        &self,
+        self,
         cluster: &Cluster,
         now: LogTime,
         next: &mut Earliest,
@@ -111,7 +111,7 @@ impl Monitoring {
     }
 
     /// The periods that bring the timeline of a cluster to this liveness, oldest first.
-    fn periods_until(&self, cluster: &Cluster, liveness: Liveness, now: LogTime) -> Vec<Downtime> {
+    fn periods_until(self, cluster: &Cluster, liveness: Liveness, now: LogTime) -> Vec<Downtime> {
         let stored = cluster.health.timeline().liveness();
         let last_report = self.last_report(cluster).max(cluster.created_at);
         let due = (last_report + self.interval(cluster)).min(now);
@@ -138,7 +138,7 @@ impl Monitoring {
                 // An excused period without any duration is dropped.
                 let mut periods = vec![excused_period(DowntimeCause::Excused, due)];
                 // The time before the start of a maintenance stays unplanned.
-                let planned_since = self.maintenance.start_for(cluster, now);
+                let planned_since = self.monitoring.maintenance.start_for(cluster, now);
                 if is_planned && start < planned_since && planned_since <= now {
                     periods.extend([period(start, false), period(planned_since, true)]);
                 } else {
@@ -152,12 +152,12 @@ impl Monitoring {
 
     /// Corrects what an agent could not know. Returns `None` if the report stays as it is.
     pub(crate) fn correct_report(
-        &self,
+        self,
         cluster: &mut Cluster,
         report: &AgentReport,
         now: LogTime,
     ) -> Option<AgentReport> {
-        if !self.has(Feature::Timelines) {
+        if !self.entry.has(Feature::Timelines) {
             return None;
         }
 
@@ -187,7 +187,7 @@ impl Monitoring {
     /// Whether the only problem is the issuer, which is usually Muster, and Muster has had an outage
     /// since the previous report. The next report is believed in any case, so that frequent elections
     /// cannot hide a real failure.
-    fn blames_own_outage(&self, cluster: &Cluster, report: &AgentReport, now: LogTime) -> bool {
+    fn blames_own_outage(self, cluster: &Cluster, report: &AgentReport, now: LogTime) -> bool {
         let Some(component) = Component::of_problem(&report.problem) else { return false };
         let failed = report.probes.iter().filter(|it| has_outcome(it, ProbeOutcome::Failed));
         if !component.may_be(Component::Issuer) || failed.count() > 1 {
@@ -197,22 +197,22 @@ impl Monitoring {
         let is_known = cluster.health.alarm().is_some_and(|it| it.trouble.may_be(component));
         let was_ignored = cluster.health.irregular.as_ref().is_some_and(|it| it.has_ignored_report);
         let since = self.last_report(cluster).max(cluster.created_at) + TICK;
-        let had_outage = !self.outages.is_available(cluster.region(), since, now)
-            || self.outages.has_unreported_gap(since);
+        let had_outage = !self.monitoring.outages.is_available(cluster.region(), since, now)
+            || self.monitoring.outages.has_unreported_gap(since);
         !is_known && !was_ignored && had_outage
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// Brings the timeline of a cluster to this liveness.
     pub(crate) fn record_liveness(&mut self, id: &str, liveness: Liveness, now: LogTime) {
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
         if liveness == Liveness::Up && cluster.health.timeline().current().is_none() {
             return;
         }
 
-        let periods = self.monitoring.periods_until(cluster, liveness, now);
-        self.modify(id, |cluster| {
+        let periods = self.evaluator().periods_until(cluster, liveness, now);
+        self.fleet.modify(id, |cluster| {
             let timeline = cluster.health.timeline_mut();
             if liveness == Liveness::Up {
                 timeline.end(now);
@@ -225,8 +225,8 @@ impl Fleet {
 
     /// Records the time since the previous heartbeat as unknown, before the next one is stored.
     pub(crate) fn record_gap(&mut self, id: &str, now: LogTime) {
-        let Some(cluster) = self.get(id) else { return };
-        let liveness = match self.monitoring.liveness(cluster, now) {
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let liveness = match self.evaluator().liveness(cluster, now) {
             // The rejected heartbeats have filled the gap.
             _ if cluster.health.is_locked_out() => return,
             Liveness::Absent => Liveness::Absent,
@@ -237,21 +237,22 @@ impl Fleet {
 
     /// An absence that began in a declared outage is excused afterwards.
     pub(crate) fn excuse_absences(&mut self, region: &str, outage: Outage) {
-        if !self.monitoring.has(Feature::Timelines) {
+        if !self.entry.has(Feature::Timelines) {
             return self.excuse_absences_at_level_7(region, outage);
         }
 
-        let affected = self.iter().filter(|(_, cluster)| {
+        let affected = self.fleet.iter().filter(|(_, cluster)| {
             cluster.health.timeline().has_absence_in(outage)
                 && (region.is_empty() || cluster.region() == region)
         });
         let affected: Vec<_> = affected
-            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster)))
+            .map(|(id, cluster)| (id.to_owned(), self.evaluator().interval(cluster)))
             .collect();
 
-        let now = self.monitoring.now();
+        let now = self.entry.time;
         for (id, interval) in affected {
-            self.modify(&id, |cluster| cluster.health.timeline_mut().excuse(outage, interval, now));
+            self.fleet
+                .modify(&id, |cluster| cluster.health.timeline_mut().excuse(outage, interval, now));
         }
     }
 }

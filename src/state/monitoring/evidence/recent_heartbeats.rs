@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::absence::Absence;
 use crate::fleet::Cluster;
-use crate::monitoring::Monitoring;
-use crate::monitoring::evidence::absence::Absence;
+use crate::monitoring::Evaluator;
 use crate::time::{DurationExt as _, LogTime, TICK};
 
 /// The most absent heartbeats that are shown between two received ones.
@@ -20,9 +20,9 @@ pub enum HeartbeatResult {
     Excused,
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The last heartbeats of a cluster that were received or expected, newest first.
-    pub fn heartbeats(&self, cluster: &Cluster, now: LogTime) -> Vec<(LogTime, HeartbeatResult)> {
+    pub fn heartbeats(self, cluster: &Cluster, now: LogTime) -> Vec<(LogTime, HeartbeatResult)> {
         if cluster.last_heartbeat == LogTime::NEVER {
             return Vec::new();
         }

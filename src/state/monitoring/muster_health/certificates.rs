@@ -44,13 +44,7 @@ pub fn due_report(
     let Some(renewal) = renewal else { return incident.map(|_| report) };
 
     report.set_severity(renewal.severity);
-    if state.has(Feature::ExpiryDates) {
-        let date = renewal.expires_at.and_then(|seconds| muster_text::format_time(seconds, 0));
-        report.expires_at = date.unwrap_or_default();
-        if renewal.has_expired {
-            report.set_kind(FleetEventKind::CertificateExpired);
-        }
-    }
+    add_expiry(&mut report, renewal, state);
 
     let is_known = incident.map(|incident| incident.current_problem()).is_some_and(|known| {
         known.kind == report.kind
@@ -58,4 +52,15 @@ pub fn due_report(
             && known.reason == report.expires_at
     });
     (!is_known).then_some(report)
+}
+
+fn add_expiry(report: &mut RecordServerEvent, renewal: Renewal, state: &State) {
+    if !state.has(Feature::ExpiryDates) {
+        return;
+    }
+    let date = renewal.expires_at.and_then(|seconds| muster_text::format_time(seconds, 0));
+    report.expires_at = date.unwrap_or_default();
+    if renewal.has_expired {
+        report.set_kind(FleetEventKind::CertificateExpired);
+    }
 }

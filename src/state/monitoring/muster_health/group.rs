@@ -5,10 +5,9 @@ use std::time::Duration;
 use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
 use crate::fleet::count_licensed_clusters;
-use crate::incidents::{IncidentExt as _, resolution};
+use crate::incidents::{IncidentExt as _, IncidentHandler, resolution};
 use crate::level::Feature;
 use crate::license::effective_expiry;
-use crate::monitoring::Monitoring;
 use crate::{State, limits};
 
 /// Days before the end of the license at which there is an event, and how urgent it is.
@@ -36,31 +35,33 @@ impl State {
         });
         let unregistered = registration_problem(self);
 
-        self.fleet.monitoring.close_removed_regions();
-        self.fleet.update_disruptions();
-        self.fleet.record_address_outage();
+        let mut monitor = self.monitor();
+        monitor.close_removed_regions();
+        monitor.update_disruptions();
+        monitor.record_address_outage();
 
-        let monitoring = &mut self.fleet.monitoring;
-        monitoring.update_member_incidents();
-        monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
+        monitor.update_member_incidents();
+
+        let mut incidents = self.incident_handler();
+        incidents.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
             plain_event(RestoreConfirmed, Severity::Info)
         });
-        monitoring.update_all(
+        incidents.update_all(
             IncidentKind::Registration,
             Vec::from_iter(unregistered),
             |incident| resolution(incident, "Muster is registered again"),
         );
-        monitoring.update_license_incident(license);
-        monitoring.update_all(IncidentKind::Quota, Vec::from_iter(quota), |incident| {
+        incidents.update_license_incident(license);
+        incidents.update_all(IncidentKind::Quota, Vec::from_iter(quota), |incident| {
             resolution(incident, "less than 70 % are registered now")
         });
 
-        self.evaluate_receivers();
-        self.fleet.monitoring.incidents.remove_expired(self.time);
+        self.delivery_handler().evaluate_receivers();
+        self.incidents.remove_expired(self.time);
     }
 }
 
-impl Monitoring {
+impl IncidentHandler<'_> {
     /// The reason of the `problem` is the end of the license, so another reason means another
     /// license, which gets a new incident.
     fn update_license_incident(&mut self, problem: Option<FleetEvent>) {

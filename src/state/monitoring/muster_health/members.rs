@@ -6,7 +6,7 @@ use super::disconnection::{disconnected, region_event};
 use super::group::plain_event;
 use crate::incidents::{IncidentExt as _, closure};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
 
 impl Monitoring {
@@ -14,16 +14,18 @@ impl Monitoring {
     pub fn members(&self) -> &[GroupMemberState] {
         &self.members
     }
+}
 
+impl Monitor<'_> {
     /// Stores the replicas of the group, and records what changed since the last report.
     pub(crate) fn report_members(&mut self, members: &[GroupMemberState], now: LogTime) {
-        if !self.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return self.report_members_at_level_2(members, now);
         }
 
-        let known = std::mem::replace(&mut self.members, members.to_vec());
+        let known = std::mem::replace(&mut self.monitoring.members, members.to_vec());
 
-        self.update_disconnected_regions(now);
+        self.monitoring.update_disconnected_regions(now);
         if known.is_empty() {
             return;
         }
@@ -62,22 +64,26 @@ impl Monitoring {
             let incidents = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
             for incident in incidents.cloned().collect::<Vec<_>>() {
                 let event = closure(&incident, "deleted", "the replica was removed");
-                self.resolve(kind, &incident.subject, event);
+                self.incident_handler().resolve(kind, &incident.subject, event);
             }
         }
     }
 
     pub(super) fn close_removed_regions(&mut self) {
-        if !self.has(Feature::PlannedRestarts) {
+        if !self.entry.has(Feature::PlannedRestarts) {
             return;
         }
 
         let open: Vec<_> =
             self.incidents.open_of(IncidentKind::RegionDisconnected).cloned().collect();
         for incident in open {
-            if self.members.iter().all(|member| member.region != incident.subject) {
+            if self.monitoring.members.iter().all(|member| member.region != incident.subject) {
                 let event = closure(&incident, "deleted", "the region has no replica any more");
-                self.resolve(IncidentKind::RegionDisconnected, &incident.subject, event);
+                self.incident_handler().resolve(
+                    IncidentKind::RegionDisconnected,
+                    &incident.subject,
+                    event,
+                );
             }
         }
     }
@@ -86,13 +92,15 @@ impl Monitoring {
         use FleetEventKind as Event;
         let is_open = |kind, subject: &str| self.incidents.find_open(kind, subject).is_some();
 
-        let mut regions = disconnected(&self.members);
-        regions
-            .retain(|region| self.members.iter().any(|it| it.region == *region && !it.restarting));
+        let mut regions = disconnected(&self.monitoring.members);
+        regions.retain(|region| {
+            self.monitoring.members.iter().any(|it| it.region == *region && !it.restarting)
+        });
 
         // An open incident lasts until its link is steady, so that a flapping link pages once.
-        for region in self.members.iter().map(|member| member.region.as_str()) {
-            let mut members = self.members.iter().filter(|member| member.region == region);
+        for region in self.monitoring.members.iter().map(|member| member.region.as_str()) {
+            let mut members =
+                self.monitoring.members.iter().filter(|member| member.region == region);
             if is_open(IncidentKind::RegionDisconnected, region)
                 && members.all(|member| member.unreachable || member.unsteady)
             {
@@ -100,7 +108,7 @@ impl Monitoring {
             }
         }
 
-        let replicas = self.members.iter().filter(|it| {
+        let replicas = self.monitoring.members.iter().filter(|it| {
             if is_open(IncidentKind::ReplicaUnreachable, &it.name) {
                 return it.unreachable || it.unsteady;
             }
@@ -112,15 +120,20 @@ impl Monitoring {
         let replicas = replicas.collect();
         let regions = regions
             .iter()
-            .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it));
+            .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it))
+            .collect();
 
-        self.update_all(IncidentKind::RegionDisconnected, regions.collect(), |incident| {
+        self.incident_handler().update_all(IncidentKind::RegionDisconnected, regions, |incident| {
             region_event(Event::RegionReconnected, Severity::Info, &incident.subject)
         });
-        self.update_all(IncidentKind::ReplicaUnreachable, replicas, |incident| FleetEvent {
-            kind: Event::MemberReachable.into(),
-            ..incident.problem().clone()
-        });
+        self.incident_handler().update_all(
+            IncidentKind::ReplicaUnreachable,
+            replicas,
+            |incident| FleetEvent {
+                kind: Event::MemberReachable.into(),
+                ..incident.problem().clone()
+            },
+        );
     }
 }
 

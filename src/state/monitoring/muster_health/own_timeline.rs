@@ -8,11 +8,10 @@ use muster_log::{self as log, Downtime, DowntimeCause, IncidentKind};
 use muster_types::component::Component;
 
 use super::own_outages::GAP_MAX;
-use crate::fleet::Fleet;
 use crate::fleet::health::timeline::{Liveness, Outage, Timeline};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
 
 const PROBLEM: &str = "Muster was stopped or had no quorum";
@@ -31,18 +30,6 @@ impl Monitoring {
         self.own_timeline.as_deref()
     }
 
-    /// Starts the timeline with the last evidence that the group is available, unless it has started.
-    pub(crate) fn start_own_timeline(&mut self) {
-        if !self.has(Feature::YearOfHistory) {
-            return;
-        }
-
-        let known_since = self.outages.available_until();
-        if self.own_timeline.is_none() && known_since != LogTime::NEVER {
-            self.own_timeline = Some(Arc::new(Timeline { known_since, ..Timeline::default() }));
-        }
-    }
-
     pub(crate) fn record_own_downtime(&mut self, outage: Outage) {
         // Around an election, only the time between two reports is known, which is mostly not downtime.
         let is_election = outage.duration() <= GAP_MAX && outage.duration() < self.grace();
@@ -56,15 +43,28 @@ impl Monitoring {
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
+    /// Starts the timeline with the last evidence that the group is available, unless it has started.
+    pub(crate) fn start_own_timeline(&mut self) {
+        if !self.entry.has(Feature::YearOfHistory) {
+            return;
+        }
+
+        let known_since = self.monitoring.outages.available_until();
+        if self.monitoring.own_timeline.is_none() && known_since != LogTime::NEVER {
+            self.monitoring.own_timeline =
+                Some(Arc::new(Timeline { known_since, ..Timeline::default() }));
+        }
+    }
+
     /// Counts Muster as down while its public address fails, and the clusters confirm that.
     pub(crate) fn record_address_outage(&mut self) {
-        if !self.monitoring.has(Feature::ElapsedDowntime) {
+        if !self.entry.has(Feature::ElapsedDowntime) {
             return;
         }
 
         let start = self.address_outage_start();
-        let now = self.monitoring.now();
+        let now = self.entry.time;
         let Some(timeline) = &mut self.monitoring.own_timeline else { return };
         match (start, timeline.current()) {
             (Some(start), None) => {
@@ -78,7 +78,7 @@ impl Fleet {
     /// The replicas may only be unable to reach their own address. So a cluster must blame its issuer,
     /// or most of those whose heartbeats are due must be silent.
     fn address_outage_start(&self) -> Option<LogTime> {
-        let problems = self.monitoring.incidents.open_of(IncidentKind::ReplicaProblem);
+        let problems = self.incidents.open_of(IncidentKind::ReplicaProblem);
         let about_address =
             problems.filter(|it| ADDRESS_PROBLEMS.contains(&it.problem().current.as_str()));
         let opened = about_address.map(|it| it.opened()).min()?;
@@ -87,7 +87,7 @@ impl Fleet {
         let mut silent = Vec::new();
         let mut working = 0;
         for (_, cluster) in
-            self.iter().filter(|(id, it)| !it.is_own_registration(id)).take(WITNESSES_MAX)
+            self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id)).take(WITNESSES_MAX)
         {
             let Some(period) = cluster.health.timeline().current() else {
                 working += usize::from(cluster.has_agent() || cluster.last_heartbeat > opened);

@@ -33,21 +33,21 @@ impl ReplicatedCommand for RecordProblems {
             }
         }
 
-        let monitoring = &mut state.fleet.monitoring;
+        let mut handler = state.incident_handler();
         for subject in &self.ended {
-            if let Some(incident) = monitoring.incidents.find_open(KIND, subject) {
+            if let Some(incident) = handler.incidents.find_open(KIND, subject) {
                 let end = resolution(incident, "the problem has ended");
-                monitoring.resolve(KIND, subject, end);
+                handler.resolve(KIND, subject, end);
             }
         }
         for subject in &self.removed {
-            if let Some(incident) = monitoring.incidents.find_open(KIND, subject) {
+            if let Some(incident) = handler.incidents.find_open(KIND, subject) {
                 let end = closure(incident, "deleted", "the replica was removed");
-                monitoring.resolve(KIND, subject, end);
+                handler.resolve(KIND, subject, end);
             }
         }
         for problem in &self.lasting {
-            monitoring.raise(KIND, &problem.subject, opening(problem), None);
+            handler.raise(KIND, &problem.subject, opening(problem), None);
         }
         Ok(DONE)
     }

@@ -11,7 +11,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::incidents::resolution;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Monitor;
 use crate::{State, limits, rejection};
 
 /// The events of [`RecordServerEvent`].
@@ -45,7 +45,7 @@ impl ReplicatedCommand for RecordServerEvent {
             reason: self.expires_at.clone(),
             ..plain_event(self.kind(), *severity)
         };
-        state.fleet.monitoring.record_server_event(self, event);
+        state.monitor().record_server_event(self, event);
         Ok(DONE)
     }
 }
@@ -64,10 +64,10 @@ pub fn server_incident(report: &RecordServerEvent) -> Option<(IncidentKind, Stri
     incidents.into_iter().find(|it| it.0 == report.kind()).map(|(_, kind, subject)| (kind, subject))
 }
 
-impl Monitoring {
+impl Monitor<'_> {
     /// A report with a severity opens or updates its incident, and one without resolves it.
     fn record_server_event(&mut self, report: &RecordServerEvent, event: FleetEvent) {
-        if !self.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return self.record_event(event);
         }
         let Some((kind, subject)) = server_incident(report) else {
@@ -76,14 +76,14 @@ impl Monitoring {
 
         if report.severity() != Severity::None {
             let problem = FleetEvent { severity: report.severity, ..event };
-            self.raise(kind, &subject, problem.clone(), None);
+            self.incident_handler().raise(kind, &subject, problem.clone(), None);
             // Another date alone notifies nobody.
             if let Some(incident) = self.incidents.find_open(kind, &subject) {
                 self.incidents.note_problem(incident.id, problem);
             }
         } else if let Some(incident) = self.incidents.find_open(kind, &subject) {
             let end = resolution(incident, "the problem has ended");
-            self.resolve(kind, &subject, end);
+            self.incident_handler().resolve(kind, &subject, end);
         }
     }
 }

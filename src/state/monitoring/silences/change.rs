@@ -11,8 +11,9 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muting};
 use crate::fleet::attributes::Attributes;
-use crate::fleet::{Fleet, cluster_unknown};
+use crate::fleet::cluster_unknown;
 use crate::level::Feature;
+use crate::monitoring::Monitor;
 use crate::names::NoteRule;
 use crate::rejection::{self, invalid};
 use crate::selector::Selector;
@@ -57,7 +58,7 @@ impl ReplicatedCommand for ChangeSilences {
             checked.add(change, state)?;
         }
 
-        checked.apply(&mut state.fleet, caller.name());
+        checked.apply(&mut state.monitor(), caller.name());
         Ok(DONE)
     }
 
@@ -103,7 +104,7 @@ impl<'a> CheckedChanges<'a> {
     ) -> Result<(), Rejection> {
         let conflict = || rejection::with_subject(RejectionKind::VersionDiffers, "silence");
         if !old.is_immediate {
-            let stored = state.fleet.monitoring.maintenance.get(&old.name);
+            let stored = state.monitoring.maintenance.get(&old.name);
             if stored.is_none_or(|stored| stored.window != *old) {
                 return Err(conflict());
             }
@@ -154,35 +155,35 @@ impl<'a> CheckedChanges<'a> {
         Ok(attributes)
     }
 
-    fn apply(self, fleet: &mut Fleet, principal: &str) {
-        let now = fleet.monitoring.now();
+    fn apply(self, monitor: &mut Monitor<'_>, principal: &str) {
+        let now = monitor.entry.time;
         // The window comes first, so that a cluster which moves into it is silenced throughout.
         if let Some((name, new)) = self.window {
-            fleet.replace_window(name, new, principal, now);
+            monitor.replace_window(name, new, principal, now);
         }
 
         let mut changed = Vec::new();
         let mut descriptions = Vec::new();
         for (id, (Attributes { silences, .. }, change)) in self.clusters {
-            let Some(cluster) = fleet.get(id) else { continue };
+            let Some(cluster) = monitor.fleet.get(id) else { continue };
             let stored = cluster.attributes.as_deref().cloned().unwrap_or_default();
             let mut attributes = Attributes { silences, ..stored };
-            fleet.monitoring.summarize_silences(cluster, &mut attributes);
+            monitor.evaluator().summarize_silences(cluster, &mut attributes);
             changed.push((id, Arc::new(attributes)));
             descriptions
                 .push(sanitized(&describe(change, now), limits::ATTRIBUTE_CHANGE_BYTES_MAX));
         }
 
-        fleet.record_silences(&changed, principal);
+        monitor.record_silences(&changed, principal);
         for ((id, attributes), description) in changed.into_iter().zip(descriptions) {
-            fleet.set_attributes(id, attributes, principal, &description);
+            monitor.set_attributes(id, attributes, principal, &description);
         }
     }
 }
 
 fn checked_window(new: &Silence, state: &State) -> Result<(Silence, Selector), Rejection> {
     let now = state.time;
-    let stored = state.fleet.monitoring.maintenance.get(&new.name);
+    let stored = state.monitoring.maintenance.get(&new.name);
     if let Some(stored) = stored
         && ends_occurrence(&stored.window, new)
     {

@@ -6,12 +6,12 @@ use super::immediate::silence_to_end;
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Starts and ends the silences that the `command` of an `author` asks for.
     pub(crate) fn apply_silence_fields(
-        &self,
+        self,
         command: &SetClusterAttributes,
         author: &str,
         cluster: &Cluster,
@@ -20,11 +20,11 @@ impl Monitoring {
         if command.maintenance_until().is_none() && command.muted.is_none() {
             return;
         }
-        if !self.has(Feature::IndependentSilences) {
+        if !self.entry.has(Feature::IndependentSilences) {
             return self.apply_silence_fields_at_level_8(command, attributes);
         }
 
-        let now = self.now();
+        let now = self.entry.time;
         let new = Silence { author: author.to_owned(), is_immediate: true, ..Silence::default() }
             .with_start(now);
         match command.maintenance_until() {

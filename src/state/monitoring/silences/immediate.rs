@@ -7,11 +7,11 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, Silence};
 
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
+use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
+use crate::monitoring::{Evaluator, Monitor};
 use crate::texts::sanitized;
 use crate::{LogTime, limits};
 
@@ -61,31 +61,31 @@ impl Attributes {
     }
 }
 
-impl Monitoring {
+impl<'a> Evaluator<'a> {
     /// The running immediate silences of a cluster, without its ID.
-    pub fn immediate_silences(&self, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
+    pub fn immediate_silences(self, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
         let Some(attributes) = &cluster.attributes else { return Vec::new() };
-        if !self.has(Feature::IndependentSilences) {
+        if !self.entry.has(Feature::IndependentSilences) {
             return attributes.running_silences_at_level_8(now);
         }
         attributes.silences.iter().filter(|it| it.is_running(now)).cloned().collect()
     }
 
     /// Of the running silences that are no maintenance, the one that ends last.
-    fn muting<'a>(
-        &'a self,
+    fn muting(
+        self,
         cluster: &Cluster,
         immediate: &'a [Silence],
         now: LogTime,
     ) -> Option<&'a Silence> {
-        let all = self.maintenance.muting(cluster).into_iter().chain(immediate);
+        let all = self.monitoring.maintenance.muting(cluster).into_iter().chain(immediate);
         all.filter(|it| !it.is_maintenance() && it.is_running(now))
             .max_by_key(|it| it.lasts_until())
     }
 
     /// Brings the summary in the `attributes` of a cluster up to date with their silences.
-    pub(crate) fn summarize_silences(&self, cluster: &Cluster, attributes: &mut Attributes) {
-        let now = self.now();
+    pub(crate) fn summarize_silences(self, cluster: &Cluster, attributes: &mut Attributes) {
+        let now = self.entry.time;
         let was_in_maintenance = attributes.maintenance_until > now;
         let running = attributes.silences.iter().filter(|it| it.is_running(now));
         let maintenance = running.filter(|it| it.is_maintenance()).max_by_key(|it| it.end());
@@ -108,13 +108,13 @@ impl Monitoring {
     /// Notes in the `new` evaluation what must change in the cluster's attributes. Returns whether
     /// the cluster is muted at `now`.
     pub(crate) fn evaluate_silences(
-        &self,
+        self,
         cluster: &Cluster,
         new: &mut Evaluation,
         now: LogTime,
         next: &mut Earliest,
     ) -> bool {
-        if !self.has(Feature::IndependentSilences) {
+        if !self.entry.has(Feature::IndependentSilences) {
             return evaluate_silences_at_level_8(cluster, new, now, next);
         }
         let attributes = cluster.attributes.as_deref();
@@ -135,43 +135,45 @@ impl Monitoring {
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// A window cannot change all of its clusters in one entry, so their next evaluations do that.
     pub(crate) fn store_muting(&mut self, id: &str) {
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
         let mut attributes = cluster.attributes.as_deref().cloned().unwrap_or_default();
-        self.monitoring.summarize_silences(cluster, &mut attributes);
-        self.modify(id, |cluster| cluster.attributes = Some(Arc::new(attributes)));
+        self.evaluator().summarize_silences(cluster, &mut attributes);
+        self.fleet.modify(id, |cluster| cluster.attributes = Some(Arc::new(attributes)));
     }
 
     pub(crate) fn end_muting(&mut self, id: &str) {
-        let Some(attributes) = self.get(id).and_then(|it| it.attributes.as_deref()) else { return };
+        let Some(attributes) = self.fleet.get(id).and_then(|it| it.attributes.as_deref()) else {
+            return;
+        };
         let unmuted = Arc::new(attributes.clone().unmuted());
         self.set_attributes(id, unmuted, "", "unmuted, as the time is over");
     }
 
     /// Removes the immediate silences of these clusters whose time is over.
     pub(crate) fn end_immediate_silences(&mut self, ids: &[String], now: LogTime) {
-        if !self.monitoring.has(Feature::IndependentSilences) {
+        if !self.entry.has(Feature::IndependentSilences) {
             return self.end_maintenance_at_level_8(ids, now);
         }
 
         let mut changed = Vec::new();
         for id in ids {
-            if let Some(cluster) = self.get(id)
+            if let Some(cluster) = self.fleet.get(id)
                 && let Some(old) = cluster.attributes.as_deref()
                 && old.silences.iter().any(|it| !it.is_running(now))
             {
                 let mut new = old.clone();
                 new.silences.retain(|it| it.is_running(now));
-                self.monitoring.summarize_silences(cluster, &mut new);
+                self.evaluator().summarize_silences(cluster, &mut new);
                 changed.push((id.as_str(), Arc::new(new)));
             }
         }
 
         self.record_silences(&changed, "");
         for (id, new) in changed {
-            self.modify(id, |cluster| {
+            self.fleet.modify(id, |cluster| {
                 cluster.attributes = (*new != Attributes::default()).then_some(new);
             });
         }
@@ -180,15 +182,15 @@ impl Fleet {
     /// Records which silences start, change or end. It must be called before the clusters get the
     /// `changed` attributes. A mute is only recorded as an update of its cluster.
     pub(crate) fn record_silences(&mut self, changed: &[(&str, Arc<Attributes>)], principal: &str) {
-        if !self.monitoring.has(Feature::IndependentSilences) {
+        if !self.entry.has(Feature::IndependentSilences) {
             return self.record_maintenance_at_level_8(changed, principal);
         }
 
-        let now = self.monitoring.now();
+        let now = self.entry.time;
         let mut ended = BTreeMap::<String, BTreeSet<&str>>::new();
         let mut started = BTreeMap::<_, BTreeSet<&str>>::new();
         for (id, new) in changed {
-            let old = self.get(id).and_then(|cluster| cluster.attributes.as_deref());
+            let old = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref());
             let old = old.map(|it| it.silences.as_slice()).unwrap_or_default();
             for silence in old.iter().filter(|it| !it.is_mute() && !new.silences.contains(it)) {
                 let continues = silence.is_running(now)
@@ -207,7 +209,7 @@ impl Fleet {
 
         for (name, ids) in ended {
             let end = silence_event(FleetEventKind::MaintenanceEnded, &name, principal);
-            self.monitoring.record_event(FleetEvent { previous: ids_text(ids), ..end });
+            self.record_event(FleetEvent { previous: ids_text(ids), ..end });
         }
         for ((name, end, reason), ids) in started {
             let event = FleetEvent {
@@ -215,7 +217,7 @@ impl Fleet {
                 reason: reason.clone(),
                 ..silence_event(FleetEventKind::MaintenanceStarted, name, principal)
             };
-            self.monitoring.record_event(event.with_duration(end - now));
+            self.record_event(event.with_duration(end - now));
         }
     }
 }

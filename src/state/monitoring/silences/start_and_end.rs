@@ -9,9 +9,9 @@ use muster_log::{FleetEvent, FleetEventKind, NextOccurrence, Silence};
 
 use super::immediate::silence_event;
 use super::windows::{MaintenanceWindows, ParsedWindow, clusters_text};
-use crate::fleet::Fleet;
 use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
+use crate::monitoring::Monitor;
 use crate::selector::Selector;
 use crate::time::LogTime;
 
@@ -51,7 +51,7 @@ impl MaintenanceWindows {
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// Stores the next occurrences, and starts the windows whose time has come. This precedes the
     /// evaluation of clusters, so that a start during an outage covers what is noticed after it.
     pub(crate) fn start_windows(&mut self, occurrences: &[NextOccurrence], now: LogTime) {
@@ -116,7 +116,7 @@ impl Fleet {
             // An extension keeps the start, or the planned time before it would count as downtime.
             if let Some(extended) = stopped
                 && continues(extended, &window, now)
-                && self.monitoring.has(Feature::ExactDowntimes)
+                && self.entry.has(Feature::ExactDowntimes)
             {
                 window.set_start(extended.start());
             }
@@ -125,7 +125,7 @@ impl Fleet {
 
         if stopped.is_some() || started.is_some() {
             self.record_window_events(name, stopped, started.as_ref(), principal, now);
-            self.all_changed();
+            self.fleet.all_changed();
         }
     }
 
@@ -146,7 +146,7 @@ impl Fleet {
             && (started.is_none() || is_past_occurrence(ended))
         {
             let event = event(FleetEventKind::MaintenanceEnded);
-            self.monitoring.record_event(FleetEvent { previous: clusters_text(ended), ..event });
+            self.record_event(FleetEvent { previous: clusters_text(ended), ..event });
         }
 
         if let Some(window) = started {
@@ -156,7 +156,7 @@ impl Fleet {
                 reason: window.reason.clone(),
                 ..event(FleetEventKind::MaintenanceStarted)
             };
-            self.monitoring.record_event(
+            self.record_event(
                 event.with_duration(window.end() - if is_punctual { window.start() } else { now }),
             );
         }
@@ -172,11 +172,11 @@ impl Fleet {
             differs.then(|| Arc::new(new))
         };
 
-        if let Some(new) = self.get(id).and_then(|it| changed(it.attributes.as_deref())) {
-            self.modify(id, |cluster| {
+        if let Some(new) = self.fleet.get(id).and_then(|it| changed(it.attributes.as_deref())) {
+            self.fleet.modify(id, |cluster| {
                 cluster.attributes = (*new != Attributes::default()).then_some(new);
             });
-        } else if let Some((_, attributes)) = self.deleted_attributes.get_mut(id)
+        } else if let Some((_, attributes)) = self.fleet.deleted_attributes.get_mut(id)
             && let Some(new) = changed(Some(attributes))
         {
             *attributes = new;

@@ -195,7 +195,7 @@ pub(super) fn check_window(
         check_extensions(window, state)?;
     }
 
-    let windows = &state.fleet.monitoring.maintenance.windows;
+    let windows = &state.monitoring.maintenance.windows;
     if windows.len() >= limits::MAINTENANCE_WINDOWS_MAX && !windows.contains_key(&window.name) {
         return Err(rejection::too_many("maintenance windows", limits::MAINTENANCE_WINDOWS_MAX));
     }
@@ -222,7 +222,7 @@ fn check_extensions(window: &Silence, state: &State) -> Result<(), Rejection> {
     limits::check_text("list of IDs", &clusters_text(window), limits::SELECTOR_BYTES_MAX)?;
 
     // A silence can still be changed after one of its clusters was deleted.
-    let stored = state.fleet.monitoring.maintenance.get(&window.name);
+    let stored = state.monitoring.maintenance.get(&window.name);
     let was_listed = |id| {
         state.has(Feature::IndependentSilences)
             && stored.is_some_and(|it| it.window.clusters.contains(id))
@@ -266,13 +266,13 @@ impl ReplicatedCommand for StartMaintenance {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let window = required(self.window.as_ref())?;
         let now = state.time;
-        let stored = state.fleet.monitoring.maintenance.get(&window.name);
+        let stored = state.monitoring.maintenance.get(&window.name);
         versions::check("silence", stored.map(|it| &it.window), &self.if_version)?;
         let selector = check_window(window, state, now)?;
 
         let start = if window.is_waiting { window.start().max(now) } else { now };
         let new = (window.clone().with_start(start), selector);
-        state.fleet.replace_window(&window.name, Some(new), caller.name(), now);
+        state.monitor().replace_window(&window.name, Some(new), caller.name(), now);
         Ok(DONE)
     }
 
@@ -282,7 +282,7 @@ impl ReplicatedCommand for StartMaintenance {
         }
 
         let stored = |state: &State| {
-            let parsed = state.fleet.monitoring.maintenance.get(&self.window.as_ref()?.name)?;
+            let parsed = state.monitoring.maintenance.get(&self.window.as_ref()?.name)?;
             Some(parsed.window.clone())
         };
         stored(before) != stored(after)
@@ -299,7 +299,7 @@ impl ReplicatedCommand for EndMaintenance {
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
-        let window = &state.fleet.monitoring.maintenance.get(&self.name)?.window;
+        let window = &state.monitoring.maintenance.get(&self.name)?.window;
         let change =
             if self.deletes_schedule { "deletes the schedule" } else { "ends one occurrence" };
         (!window.schedule.is_empty()).then(|| change.to_owned())
@@ -308,7 +308,7 @@ impl ReplicatedCommand for EndMaintenance {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         limits::check_text("name", &self.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
         let unknown = || rejection::with_subject(RejectionKind::MaintenanceUnknown, &self.name);
-        let old = state.fleet.monitoring.maintenance.get(&self.name).ok_or_else(unknown)?;
+        let old = state.monitoring.maintenance.get(&self.name).ok_or_else(unknown)?;
         let recurs = !old.window.schedule.is_empty() && !self.deletes_schedule;
         if recurs && old.window.is_waiting {
             return Err(invalid("maintenance", "it is not running, and can only be deleted"));
@@ -317,7 +317,7 @@ impl ReplicatedCommand for EndMaintenance {
         let now = state.time;
         let ended_window = old.window.clone().with_start(now).with_end(now);
         let new = recurs.then(|| (ended_window, old.selector.clone()));
-        state.fleet.replace_window(&self.name, new, caller.name(), now);
+        state.monitor().replace_window(&self.name, new, caller.name(), now);
         Ok(DONE)
     }
 }

@@ -158,7 +158,12 @@ fn deletion_of_a_scim_group(company: &Company) -> Vec<Step> {
     vec![
         Box::new(move |_| internal(Kind::ChangeScimResource(creation.clone()))),
         Box::new(move |state| {
-            let revision = state.scim_table(CONNECTOR).get(ScimKind::Group, 1).unwrap().revision;
+            let revision = state
+                .directory_view()
+                .scim_table(CONNECTOR)
+                .get(ScimKind::Group, 1)
+                .unwrap()
+                .revision;
             internal(Kind::ChangeScimResource(ChangeScimResource { revision, ..group() }))
         }),
     ]

@@ -74,20 +74,22 @@ impl World {
             }),
             ..SyncRequest::default()
         };
-        if let Some(rollback) = self.replica.state.rollback_seen_by_agent(&request) {
+        if let Some(rollback) = self.replica.state.agents().rollback_seen_by_agent(&request) {
             self.apply_internal(Kind::RecordRollback(rollback));
         }
 
         let now = LogTime::from_micros(self.replica.now * 1_000_000);
-        if let Some(record) = self.replica.state.sync_record(&request, ClientSecret::Unknown, now) {
+        if let Some(record) =
+            self.replica.state.agents().sync_record(&request, ClientSecret::Unknown, now)
+        {
             self.apply_internal(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
             assert_eq!(
-                self.replica.state.sync_record(&request, ClientSecret::Unknown, now),
+                self.replica.state.agents().sync_record(&request, ClientSecret::Unknown, now),
                 None,
                 "stored once"
             );
         }
-        self.replica.state.sync_response(id, &received, LogTime::NEVER).unwrap()
+        self.replica.state.agents().sync_response(id, &received, LogTime::NEVER).unwrap()
     }
 
     /// Synchronizes the agent of a cluster, and describes what is new in the response.
@@ -131,17 +133,17 @@ impl World {
             "lost-locks" => format!("{:?}", state.management().orphaned_locks()),
             "agent" => {
                 let secret = cluster_secret_digest(line.words[1], line.words[2]);
-                let checked = state.authenticate_agent(line.words[1], &secret);
+                let checked = state.agents().authenticate_agent(line.words[1], &secret);
                 checked.map_or_else(|no| format!("{:?}", no.kind()), |_| "accepted".to_owned())
             }
             "history" => {
                 let cluster = state.fleet().get(line.words[1]).unwrap();
-                let heartbeats = state.fleet().monitoring().heartbeats(cluster, state.time());
+                let heartbeats = state.evaluator().heartbeats(cluster, state.time());
                 format!("{:?}", heartbeats.into_iter().map(|it| it.1).collect::<Vec<_>>())
             }
             // The newest event.
             "event" => {
-                let event = state.fleet().monitoring().events().after(0).next_back().unwrap();
+                let event = state.events().after(0).next_back().unwrap();
                 format!("{} by {}", event_sentence(event), event.principal)
             }
             "client" => {

@@ -50,7 +50,7 @@ fn a_downtime_is_no_restore() {
          rollback b seen=10 as=internal => done",
     );
     assert!(!world.replica.state.quarantine().is_active());
-    assert_eq!(world.replica.state.group_for_agents("g"), "g");
+    assert_eq!(world.replica.state.agents().group_for_agents("g"), "g");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn an_agent_keeps_what_the_volumes_have_lost_even_after_newer_changes() {
          submit lost agent=a => rejected: QUARANTINED"
     ));
     assert_eq!(world.witness(), "the agent of c1");
-    assert_ne!(world.replica.state.group_for_agents("g"), "g");
+    assert_ne!(world.replica.state.agents().group_for_agents("g"), "g");
 
     world.check(
         "policies-confirm as=root => done
@@ -115,8 +115,12 @@ fn a_backup_or_the_last_response_is_a_witness_without_any_lost_policy() {
         let time = LogTime::from_seconds(seconds);
         let request =
             SyncRequest { id: "c2".into(), state_time: time.as_micros(), ..SyncRequest::default() };
-        assert_eq!(state.rollback_seen_by_agent(&request).is_some(), is_lost, "{seconds}");
-        assert_eq!(state.rollback_seen_in_backup("b", time).is_some(), is_lost, "{seconds}");
+        assert_eq!(state.agents().rollback_seen_by_agent(&request).is_some(), is_lost, "{seconds}");
+        assert_eq!(
+            state.agents().rollback_seen_in_backup("b", time).is_some(),
+            is_lost,
+            "{seconds}"
+        );
     }
 
     world.check("rollback b seen=10 as=internal => done\nsync c1 => newer\nsync c2 => nothing");
@@ -130,7 +134,7 @@ fn only_the_last_gaps_are_kept() {
     let (mut world, volumes) = with_later_changes();
     world.restart_from(&volumes, 20);
     let is_noticed = |world: &World| {
-        world.replica.state.rollback_seen_in_backup("b", LogTime::from_micros(10_000_000))
+        world.replica.state.agents().rollback_seen_in_backup("b", LogTime::from_micros(10_000_000))
     };
     for seconds in (21..).take(limits::LOG_GAPS_MAX) {
         assert!(is_noticed(&world).is_some());

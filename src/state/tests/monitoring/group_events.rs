@@ -43,7 +43,7 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
         run_unchecked(&mut replica, &format!("heartbeat c{number}/s"));
     }
     evaluate(&mut replica, 1);
-    let before = replica.state.fleet().monitoring().events().last();
+    let before = replica.state.events().last();
     // A day later, in a new group.
     replica.run_line("at=90000 restore-state");
     let records: Vec<_> = replica.state.records().collect();
@@ -72,7 +72,7 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
 fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() {
     let mut replica = ScriptReplica::default();
     replica.run_line("at=1 activate code=a expires=10000000 max=5");
-    let before = replica.state.fleet().monitoring().events().last();
+    let before = replica.state.events().last();
     for number in 0..5 {
         replica.run_line(&format!("add c{number} x secret=s"));
         evaluate(&mut replica, 1);

@@ -67,7 +67,7 @@ fn wrong_secrets_of_others_do_not_change_the_state() {
     let cluster = replica.state.fleet().get("a").unwrap();
     assert_eq!((cluster.health.status, cluster.problem()), (Status::Healthy, ""));
     assert!(
-        replica.state.fleet().monitoring().is_secret_rejected(cluster, replica.state.time()),
+        replica.state.evaluator().is_secret_rejected(cluster, replica.state.time()),
         "the remark outlasts the agent's interval"
     );
 }

@@ -229,7 +229,7 @@ pub(super) fn evaluate(replica: &mut ScriptReplica, term: u64) {
     let now = super::LogTime::from_micros(replica.now * 1_000_000);
     let fleet = replica.state.fleet();
     let due = fleet.iter().filter(|(_, cluster)| {
-        fleet.monitoring().evaluate(cluster, now).0 != cluster.health.evaluation()
+        replica.state.evaluator().evaluate(cluster, now).0 != cluster.health.evaluation()
     });
     let due: Vec<String> = due.map(|(id, _)| id.to_owned()).collect();
     let next = next_occurrences(&replica.state, now).pop().map(|it| {
@@ -241,7 +241,7 @@ pub(super) fn evaluate(replica: &mut ScriptReplica, term: u64) {
 }
 
 fn check_events(replica: &ScriptReplica, expected: &Expect) {
-    let events = replica.state.fleet().monitoring().events().after(0);
+    let events = replica.state.events().after(0);
     let lines = events.map(|event| {
         let severity = severity_name(event.severity());
         let notes: Vec<_> =
@@ -354,7 +354,7 @@ fn at_level_2_one_event_replaces_those_of_a_disrupted_region() {
         let _ = write!(script, "\n600 heartbeat c{number}/s");
     }
     let replica = monitored_at(2, &script, 650);
-    let events = replica.state.fleet().monitoring().events();
+    let events = replica.state.events();
     let late = events.after(0).filter(|event| event.kind() == FleetEventKind::ClusterLate);
     assert!(late.count() <= 31, "until half of the region is LATE");
     let regions = events.after(0).filter(|event| event.kind() >= FleetEventKind::RegionDisrupted);
@@ -515,7 +515,7 @@ fn after_an_upgrade_all_clusters_have_a_full_grace_period() {
 }
 
 fn events_after(replica: &ScriptReplica, sequence: u64) -> Vec<String> {
-    let events = replica.state.fleet().monitoring().events();
+    let events = replica.state.events();
     events.after(sequence).map(|event| event_sentence(event)).collect()
 }
 
@@ -569,7 +569,7 @@ fn pachd_and_agent_keep_each_others_fields() {
         let loaded = State::from_records(replica.state.records()).unwrap();
         assert_eq!(loaded.digest(), replica.state.digest());
         let it = loaded.fleet().get("a").unwrap();
-        let seconds = replica.state.fleet().monitoring().interval_ms(it).0 / 1000;
+        let seconds = replica.state.evaluator().interval_ms(it).0 / 1000;
         let (version, auth) = (it.version(), it.auth_enabled);
         format!(
             "{version} {auth} {:?} {:?} {seconds} {:?}",

@@ -16,7 +16,7 @@ fn is_routine(previous: &str, seconds: u64, next: &str) -> bool {
     let fleet = replica.state.fleet();
     let heartbeat = ScriptLine::parse(next).heartbeat("a/s");
     let now = LogTime::from_micros((120 + seconds) * 1_000_000);
-    fleet.monitoring().is_routine(fleet.get("a").unwrap(), &heartbeat, now)
+    replica.state.evaluator().is_routine(fleet.get("a").unwrap(), &heartbeat, now)
 }
 
 #[test]

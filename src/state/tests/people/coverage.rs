@@ -26,7 +26,8 @@ impl Site {
     /// Each as `KIND: SUBJECTS`.
     pub(super) fn gaps(&self, protocol: &Protocol) -> Vec<String> {
         let state = self.state();
-        let gaps = state.directory_gaps("ldap", protocol, &self.reported(), state.time());
+        let gaps =
+            state.directory_view().directory_gaps("ldap", protocol, &self.reported(), state.time());
         gaps.iter().map(|gap| format!("{:?}: {}", gap.kind, gap.subjects.join(", "))).collect()
     }
 }
@@ -43,7 +44,7 @@ fn a_user_without_an_account_is_signed_out_once() {
     site.enter(Login { connector: "other", ..Login::ldap("bob", "bob@x") }).unwrap();
 
     let user = UserName::of_address("ann@x");
-    let delay = |site: &Site| site.state().sign_out_delay("payroll", &user);
+    let delay = |site: &Site| site.state().agents().sign_out_delay("payroll", &user);
 
     site.sign_out("http://another-provider");
     assert!(site.groups_at_cluster(&ann).is_some());
@@ -69,11 +70,11 @@ fn a_sign_out_is_outstanding_until_the_agent_has_confirmed_it() {
         let mut site = Site::new(level);
         site.enter_without_muster("ann@x", &[]);
         site.report(ISSUER);
-        assert_eq!(site.state().sign_out_delay("payroll", &user), Some(delay));
+        assert_eq!(site.state().agents().sign_out_delay("payroll", &user), Some(delay));
 
         let users = vec![user.principal().to_owned()];
         site.apply(Kind::SignOutUsers(SignOutUsers { cluster: "payroll".to_owned(), users }));
-        assert_eq!(site.state().sign_out_delay("payroll", &user), Some(delay));
+        assert_eq!(site.state().agents().sign_out_delay("payroll", &user), Some(delay));
     }
 }
 
@@ -95,7 +96,7 @@ fn a_lock_that_rests_on_an_address_yields_to_an_exact_id() {
     let mut site = Site::new(level::NEWEST);
     site.add_reported("ann@x");
     site.put_user(1, inactive("ann@x"));
-    assert_eq!(site.state().locks_by_address_only(), ["user:ann@x"]);
+    assert_eq!(site.state().directory_view().locks_by_address_only(), ["user:ann@x"]);
 
     site.put_user(2, ScimContent { external_id: "id-of-new".to_owned(), ..active("new") });
     assert!((0..2).any(|_| site.enter(Login::ldap("new", "ann@x")).is_some()));
@@ -153,5 +154,5 @@ fn a_reported_leaver_does_not_pass_for_the_next_owner_of_the_address() {
 
     site.run("user-unlock user:ann@x");
     assert_eq!(site.gaps(&Protocol::Ldap), [""; 0]);
-    assert!(site.state().locks_by_address_only().is_empty());
+    assert!(site.state().directory_view().locks_by_address_only().is_empty());
 }

@@ -47,7 +47,7 @@ impl Site {
 
     pub(super) fn review_with(&self, percent_max: u8) -> Review {
         let brake = Brake { percent_max, reported: &Reported::default(), now: self.state().time() };
-        self.state().review_removals("ldap", brake)
+        self.state().directory_view().review_removals("ldap", brake)
     }
 
     pub(super) fn review(&self) -> Review {
@@ -73,7 +73,7 @@ impl Site {
         assert_eq!(self.apply(Kind::RemoveAccess(command)), "done");
 
         let review = ReviewDirectory { held, ..self.empty_review() };
-        if self.state().is_new_review(&review) {
+        if self.state().directory_view().is_new_review(&review) {
             assert_eq!(self.apply(Kind::ReviewDirectory(review)), "done");
         }
     }
@@ -110,7 +110,7 @@ fn a_return_ends_the_lock_of_the_directory_but_not_that_of_an_administrator() {
     site.find(many(0..3, Absence::Disabled));
     site.run("user-lock user:u2@x");
     assert_eq!(site.count_valid(&tokens), 1);
-    let lock = site.state().applying_lock("user:u0@x").unwrap();
+    let lock = site.state().people().applying_lock("user:u0@x").unwrap();
     assert_eq!([&lock.locked_by, &lock.reason], ["connector:ldap", "disabled in the directory"]);
 
     site.find(many(0..3, Absence::None));
@@ -250,7 +250,7 @@ fn turning_the_removal_off_is_recorded_once() {
     assert_ne!(site.apply(Kind::ReviewDirectory(outdated)), "done");
 
     site.apply(Kind::ReviewDirectory(stop.clone()));
-    assert!(!site.state().is_new_review(&stop));
+    assert!(!site.state().directory_view().is_new_review(&stop));
     site.apply(Kind::ReviewDirectory(stop));
     let records = site.state().audit().iter();
     assert_eq!(records.filter(|record| record.rpc == "StopFollowingDirectory").count(), 1);

@@ -147,10 +147,11 @@ impl Company {
         let is_first = !self.is_first_down;
         let server = DirectoryServer { name: format!("first: {is_first}"), is_first };
         let state = self.site.state().clone();
-        let lag_guard = LagGuard::new(state.directory_status("ldap"), &server, state.time());
+        let lag_guard =
+            LagGuard::new(state.directory_view().directory_status("ldap"), &server, state.time());
         let mut findings = Vec::new();
         self.is_ok = true;
-        for account in state.accounts_at("ldap") {
+        for account in state.accounts().accounts_at("ldap") {
             match self.news(account) {
                 Some((finding, changed)) if lag_guard.may_be_stale(account, &finding, changed) => {
                     self.is_ok = false;
@@ -222,8 +223,9 @@ fn a_login_at_another_server_is_protected_until_it_is_replicated() {
         let state = site.state();
         let server = DirectoryServer { name: server.to_owned(), is_first: false };
         let now = state.time() + Duration::from_secs(hours * 3600);
-        let lag_guard = LagGuard::new(state.directory_status("ldap"), &server, now);
-        lag_guard.awaits_replication(state.accounts_at("ldap").next().unwrap())
+        let lag_guard =
+            LagGuard::new(state.directory_view().directory_status("ldap"), &server, now);
+        lag_guard.awaits_replication(state.accounts().accounts_at("ldap").next().unwrap())
     };
     assert!(awaits(&site, "far", 5));
     assert!(!awaits(&site, "far", 7) && !awaits(&site, "near", 0));

@@ -32,7 +32,7 @@ fn a_reused_account_is_released_without_the_address_of_the_leaver() {
     site.run("user-lock user:leaver@x");
     assert_eq!(site.enter(Login::ldap("u1", "new@x")), None);
     site.run("user-unlock user:new@x");
-    assert_eq!(site.state().applying_lock("user:new@x").unwrap().user, "user:leaver@x");
+    assert_eq!(site.state().people().applying_lock("user:new@x").unwrap().user, "user:leaver@x");
 
     assert_ne!(site.run("user-release user:new@x account=ldap:wrong"), "done");
     assert_eq!(site.run("user-release user:new@x account=ldap:id-of-u1"), "done");

@@ -16,7 +16,7 @@ pub(super) fn inactive(name: &str) -> ScimContent {
 
 impl Site {
     pub(super) fn send(&mut self, mut command: ChangeScimResource) -> String {
-        let table = self.state().scim_table("ldap");
+        let table = self.state().directory_view().scim_table("ldap");
         command.connector_id = "ldap".to_owned();
         command.revision = table.get(command.kind(), command.id).map_or(0, |it| it.revision);
         let reply = self.apply(Kind::ChangeScimResource(command));

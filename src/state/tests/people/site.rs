@@ -87,7 +87,8 @@ impl Site {
 
     fn sync(&mut self) {
         let state = self.state();
-        let Some(response) = state.sync_response("payroll", &self.received, state.time()) else {
+        let Some(response) = state.agents().sync_response("payroll", &self.received, state.time())
+        else {
             return;
         };
         self.received = response.revisions.unwrap();
@@ -202,7 +203,8 @@ impl Site {
             report: Some(report),
             ..SyncRequest::default()
         };
-        let record = self.state().sync_record(&request, ClientSecret::Valid, self.state().time());
+        let record =
+            self.state().agents().sync_record(&request, ClientSecret::Valid, self.state().time());
         self.apply(Kind::RecordSyncs(RecordSyncs { records: Vec::from_iter(record) }));
     }
 

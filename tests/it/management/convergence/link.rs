@@ -101,7 +101,7 @@ fn not_simulated<T>() -> Result<T, Status> {
 impl Server for Link {
     async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status> {
         self.call(|world| {
-            if let Some(record) = world.muster.sync_record(
+            if let Some(record) = world.muster.agents().sync_record(
                 &request,
                 ClientSecret::Unknown,
                 LogTime::from_micros(world.now),
@@ -113,8 +113,11 @@ impl Server for Link {
                 world.commit(Kind::RecordSyncs(log::RecordSyncs { records: vec![record] }));
             }
             let received = request.received.unwrap();
-            let response =
-                world.muster.sync_response(ID, &received, LogTime::from_micros(world.now)).unwrap();
+            let response = world
+                .muster
+                .agents()
+                .sync_response(ID, &received, LogTime::from_micros(world.now))
+                .unwrap();
             Ok(SyncResponse { group: world.group.to_string(), ..response })
         })
         .await

@@ -174,7 +174,7 @@ impl World {
         let revision = self.muster.management().revision();
         let tokens = self.pachd.tokens.iter().filter(|(_, it)| it.to_lowercase() == user);
         self.doomed.extend(tokens.map(|(token, _)| (revision, token.clone())));
-        let all = self.muster.sync_response(
+        let all = self.muster.agents().sync_response(
             ID,
             &SyncRevisions::default(),
             LogTime::from_micros(self.now),

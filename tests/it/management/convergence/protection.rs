@@ -33,7 +33,7 @@ struct Backups {
 impl World {
     fn is_confirmed(&self, user: &str) -> bool {
         let lock = self.muster.management().locks().get(user).filter(|lock| !lock.is_unlocked);
-        lock.zip(self.muster.conditions(ID, LogTime::from_micros(self.now))).is_some_and(
+        lock.zip(self.muster.agents().conditions(ID, LogTime::from_micros(self.now))).is_some_and(
             |(lock, conditions)| {
                 conditions.applied_locks >= lock.revision && conditions.lock_obstacle().is_none()
             },

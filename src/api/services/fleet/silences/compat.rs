@@ -82,7 +82,7 @@ pub(super) fn rehearse_all(
 }
 
 fn stored_window<'a>(state: &'a State, name: &str) -> Option<&'a Silence> {
-    state.fleet().monitoring().maintenance().get(name).map(|parsed| &parsed.window)
+    state.monitoring().maintenance().get(name).map(|parsed| &parsed.window)
 }
 
 /// Stores a window, which also replaces the immediate silence with its name.
@@ -96,7 +96,7 @@ pub(crate) fn start(
     let mut writes = vec![OlderCommand::Start(command).into_write()];
     writes.extend(end_immediate(run, &name)?);
 
-    let parsed = run.after.fleet().monitoring().maintenance().get(&name);
+    let parsed = run.after.monitoring().maintenance().get(&name);
     let parsed = parsed.ok_or_else(|| Status::internal("the maintenance was not stored"))?;
     let all = run.search.scan(run.after.fleet().iter());
     let clusters =
@@ -231,9 +231,9 @@ pub(in crate::services::fleet) fn single_cluster_messages(
     state: &State,
     now: LogTime,
 ) -> Vec<MaintenanceWindow> {
-    let monitoring = state.fleet().monitoring();
+    let evaluator = state.evaluator();
     let messages = search.scan(state.fleet().iter()).flat_map(|(id, cluster)| {
-        let silences = monitoring.immediate_silences(cluster, now).into_iter();
+        let silences = evaluator.immediate_silences(cluster, now).into_iter();
         silences.filter(Silence::is_maintenance).map(|silence| MaintenanceWindow {
             clusters: vec![id.to_owned()],
             start: silence.start().to_proto(),

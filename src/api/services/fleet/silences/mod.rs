@@ -121,7 +121,7 @@ pub(crate) fn end(
     let of_cluster = |id: &str| {
         fleet
             .get(id)
-            .map(|it| fleet.monitoring().immediate_silences(it, run.now))
+            .map(|it| run.after.evaluator().immediate_silences(it, run.now))
             .unwrap_or_default()
     };
     let sender = Sender { name: &run.author()?, now: run.now };

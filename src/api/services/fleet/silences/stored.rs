@@ -25,7 +25,8 @@ pub(super) fn entries<'a>(
     name: Option<&str>,
     now: LogTime,
 ) -> Vec<Silence> {
-    let monitoring = state.fleet().monitoring();
+    let monitoring = state.monitoring();
+    let evaluator = state.evaluator();
     let is_wanted = |silence: &Silence| name.is_none_or(|name| silence.shown_name() == name);
     let windows = monitoring.maintenance().iter().map(|parsed| &parsed.window);
     let mut entries: Vec<Silence> = windows.filter(|it| is_wanted(it)).cloned().collect();
@@ -33,7 +34,7 @@ pub(super) fn entries<'a>(
     // For each silence without its IDs: the position of its last entry, and the bytes of the IDs there.
     let mut last_entries = BTreeMap::<Vec<u8>, (usize, usize)>::new();
     for (id, cluster) in clusters {
-        for mut silence in monitoring.immediate_silences(cluster, now) {
+        for mut silence in evaluator.immediate_silences(cluster, now) {
             let key = silence.encode_to_vec();
             silence.clusters.push(id.to_owned());
             if !is_wanted(&silence) {
@@ -79,10 +80,11 @@ pub(in crate::services::fleet) fn list(
 
 /// The running silences of a cluster, the one that ends last first. They list no other clusters.
 pub(crate) fn covering(state: &State, id: &str, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
-    let monitoring = state.fleet().monitoring();
+    let monitoring = state.monitoring();
+    let evaluator = state.evaluator();
     let windows = monitoring.maintenance().iter();
     let windows = windows.filter(|it| it.window.is_running(now) && it.selects(id, cluster));
-    let mut silences = monitoring.immediate_silences(cluster, now);
+    let mut silences = evaluator.immediate_silences(cluster, now);
     silences.extend(windows.map(|it| it.window.clone()));
 
     for silence in silences.iter_mut().filter(|it| it.is_immediate || !it.clusters.is_empty()) {
@@ -101,7 +103,7 @@ pub(in crate::services::fleet) fn covering_messages(
 ) -> Vec<MaintenanceWindow> {
     const SILENCES_MAX: usize = 3;
 
-    if state.fleet().monitoring().silenced_by(cluster, now).is_none() {
+    if state.evaluator().silenced_by(cluster, now).is_none() {
         return Vec::new();
     }
     let message =

@@ -39,7 +39,7 @@ fn reading<'a>(view: &View<'a>, id: &str) -> Option<&'a AccessReading> {
 }
 
 fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
-    let Some(conditions) = view.state.conditions(id, view.now) else {
+    let Some(conditions) = view.state.agents().conditions(id, view.now) else {
         return Some((Kind::Unmanaged, "it has no agent".to_owned()));
     };
     if let Some(failure) = conditions.basic_failure() {

@@ -158,7 +158,7 @@ pub(super) enum RoleScope<'a> {
 impl RoleScope<'_> {
     fn uses_built_in_provider(self, view: &View<'_>) -> bool {
         match self {
-            RoleScope::Cluster(id) => view.state.provides_login_of(id),
+            RoleScope::Cluster(id) => view.state.agents().provides_login_of(id),
             RoleScope::Muster => {
                 let both = view.state.auth().configuration().zip(view.state.identity().config());
                 both.is_some_and(|(login, provider)| login.issuer == provider.issuer)

@@ -5,12 +5,12 @@ use std::time::Duration;
 use muster_log::{FleetEvent, FleetEventKind, Severity};
 
 use crate::events::cluster_event;
+use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
+use crate::monitoring::{Evaluator, Monitor};
 use crate::time::LogTime;
 
 /// Seconds without a first heartbeat until there is an event: a day.
@@ -18,10 +18,10 @@ const PENDING_TIME: Duration = Duration::from_hours(24);
 
 const DISRUPTION: &str = "disruption";
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Whether the problem of a cluster is notified, and when that must be evaluated again.
     pub(crate) fn alerts_at_level_2(
-        &self,
+        self,
         cluster: &Cluster,
         Evaluation { status, flapping, .. }: Evaluation,
         now: LogTime,
@@ -43,47 +43,50 @@ impl Monitoring {
     }
 
     /// Why a problem of the cluster is not notified.
-    fn suppression(&self, cluster: &Cluster, flapping: bool, now: LogTime) -> Option<&'static str> {
-        self.silenced_by(cluster, now)
-            .or(flapping.then_some("flapping"))
-            .or(self.disruptions.is_disrupted(cluster.region()).then_some(DISRUPTION))
+    fn suppression(self, cluster: &Cluster, flapping: bool, now: LogTime) -> Option<&'static str> {
+        self.silenced_by(cluster, now).or(flapping.then_some("flapping")).or(self
+            .monitoring
+            .level2
+            .disruptions
+            .is_disrupted(cluster.region())
+            .then_some(DISRUPTION))
     }
+}
 
+impl Monitor<'_> {
     /// Records an event of a heartbeat. A disruption hides the recoveries that need no notification.
-    pub(crate) fn record_at_level_2(&mut self, event: FleetEvent) {
+    pub(crate) fn record_arrival_at_level_2(&mut self, event: FleetEvent) {
         let is_hidden = event.kind() == FleetEventKind::ClusterRecovered
             && event.severity() == Severity::None
-            && self.disruptions.is_disrupted(&event.region);
+            && self.monitoring.level2.disruptions.is_disrupted(&event.region);
         if !is_hidden {
             self.record_event(event);
         }
     }
-}
 
-impl Fleet {
     /// Changes the health of a cluster to what it should be now, and records an event about it.
     pub(crate) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
-        let Some(cluster) = self.get(id) else { return };
-        let (evaluation, _) = self.monitoring.evaluate(cluster, now);
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let (evaluation, _) = self.evaluator().evaluate(cluster, now);
         if evaluation == cluster.health.evaluation() {
             return;
         }
 
         let old = cluster.health.evaluation();
-        let suppression = self.monitoring.suppression(cluster, evaluation.flapping, now);
-        let is_disrupted = self.monitoring.disruptions.is_disrupted(cluster.region());
-        self.modify(id, |cluster| cluster.health.apply(evaluation, now));
-        let Some((id, cluster)) = self.get_shared(id) else { return };
+        let suppression = self.evaluator().suppression(cluster, evaluation.flapping, now);
+        let is_disrupted = self.monitoring.level2.disruptions.is_disrupted(cluster.region());
+        self.fleet.modify(id, |cluster| cluster.health.apply(evaluation, now));
+        let Some((id, cluster)) = self.fleet.get_shared(id) else { return };
 
         if evaluation.flapping != old.flapping {
-            let other = self.monitoring.suppression(&cluster, false, now);
+            let other = self.evaluator().suppression(&cluster, false, now);
             let (kind, severity) = if evaluation.flapping {
                 (FleetEventKind::ClusterFlappingStarted, Severity::Warning)
             } else {
                 (FleetEventKind::ClusterFlappingEnded, Severity::Info)
             };
             let severity = if other.is_none() { severity } else { Severity::None };
-            self.monitoring.record_event(FleetEvent {
+            self.record_event(FleetEvent {
                 severity: severity.into(),
                 suppressed: other.unwrap_or_default().to_owned(),
                 ..cluster_event(kind, &id, &cluster)
@@ -92,7 +95,7 @@ impl Fleet {
         if old.in_maintenance && !evaluation.in_maintenance && evaluation.status >= Status::Late {
             // The overrun has no severity, because the event of the cluster's state is notified.
             let overrun = cluster_event(FleetEventKind::MaintenanceOverrun, &id, &cluster);
-            self.monitoring.record_event(overrun);
+            self.record_event(overrun);
         }
 
         let is_newly_alerted = evaluation.alerted && !old.alerted;
@@ -112,7 +115,7 @@ impl Fleet {
             Severity::None
         };
         let suppressed = if is_problem && !evaluation.alerted { suppression } else { None };
-        self.monitoring.record_event(FleetEvent {
+        self.record_event(FleetEvent {
             previous: old.status.name().to_owned(),
             current: evaluation.status.name().to_owned(),
             reason: cluster.problem().to_owned(),
@@ -124,24 +127,24 @@ impl Fleet {
 
     /// Records a heartbeat with a wrong secret, at most once per hour.
     pub(crate) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
-        let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
+        let last = self.fleet.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due =
             |last: LogTime| last == LogTime::NEVER || last + Duration::from_hours(1) <= now;
-        if !self.monitoring.has(Feature::FleetMonitoring) || !last.is_some_and(is_due) {
+        if !self.entry.has(Feature::FleetMonitoring) || !last.is_some_and(is_due) {
             return;
         }
-        self.modify(id, |cluster| {
+        self.fleet.modify(id, |cluster| {
             cluster.health.irregular.get_or_insert_default().secret_rejected = now;
         });
-        let Some(cluster) = self.get(id) else { return };
-        let suppression = self.monitoring.suppression(cluster, cluster.health.flapping, now);
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let suppression = self.evaluator().suppression(cluster, cluster.health.flapping, now);
         let severity = if suppression.is_none() { Severity::Warning } else { Severity::None };
         let event = FleetEvent {
             severity: severity.into(),
             suppressed: suppression.unwrap_or_default().to_owned(),
             ..cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster)
         };
-        self.monitoring.record_event(event);
+        self.record_event(event);
     }
 }
 

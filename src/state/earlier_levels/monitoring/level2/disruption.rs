@@ -9,7 +9,7 @@ use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Sever
 
 use crate::fleet::health::counts::ClusterCounts;
 use crate::fleet::health::status::Status;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Monitor;
 use crate::time::{DurationExt as _, LogTime};
 
 /// Smaller regions are never disrupted.
@@ -73,16 +73,17 @@ impl Disruptions {
     }
 }
 
-impl Monitoring {
+impl Monitor<'_> {
     /// Starts and ends disruptions. Returns whether a disruption ended: then the remaining problems
     /// must be notified.
-    pub(crate) fn update_disruptions(&mut self, counts: &ClusterCounts, now: LogTime) -> bool {
-        let regions = count_by_region(counts);
+    pub(crate) fn update_disruptions_at_level_2(&mut self, now: LogTime) -> bool {
+        let counts = self.fleet.counts.clone();
+        let regions = count_by_region(&counts);
 
         let mut events = Vec::new();
-        let mut disruptions = self.disruptions.by_region.as_ref().clone();
+        let mut disruptions = self.monitoring.level2.disruptions.by_region.as_ref().clone();
         for (region, counts) in &regions {
-            if counts.is_disrupted() && !self.disruptions.is_disrupted(region) {
+            if counts.is_disrupted() && !self.monitoring.level2.disruptions.is_disrupted(region) {
                 let started = Disruption { region: (*region).to_owned(), ..Disruption::default() }
                     .with_since(now);
                 disruptions.insert((*region).to_owned(), started);
@@ -90,7 +91,7 @@ impl Monitoring {
             }
         }
 
-        let recovery = self.grace().times(RECOVERY_PERIODS);
+        let recovery = self.monitoring.grace().times(RECOVERY_PERIODS);
         let mut ended = Vec::new();
         for (region, disruption) in &mut disruptions {
             let counts = regions.get(region.as_str()).copied().unwrap_or_default();
@@ -108,8 +109,8 @@ impl Monitoring {
             events.push(event.with_duration(now - *since));
         }
 
-        if disruptions != *self.disruptions.by_region {
-            self.disruptions.by_region = Arc::new(disruptions);
+        if disruptions != *self.monitoring.level2.disruptions.by_region {
+            self.monitoring.level2.disruptions.by_region = Arc::new(disruptions);
         }
         self.update_fleet_disruption(&regions, events, now);
         !ended.is_empty()
@@ -127,21 +128,27 @@ impl Monitoring {
         let large = regions.iter().filter(|(_, it)| it.clusters >= CLUSTERS_MIN);
         let large: Vec<&str> = large.map(|(region, _)| *region).collect();
         let is_fleet = large.len() > 1 || (large.len() == 1 && regions.len() == 1);
-        let is_disrupted = is_fleet && large.iter().all(|it| self.disruptions.is_disrupted(it));
+        let is_disrupted =
+            is_fleet && large.iter().all(|it| self.monitoring.level2.disruptions.is_disrupted(it));
 
-        if is_disrupted != self.disruptions.fleet().is_some() {
+        if is_disrupted != self.monitoring.level2.disruptions.fleet().is_some() {
             let kind = if is_disrupted {
                 FleetEventKind::FleetDisrupted
             } else {
                 FleetEventKind::FleetRecovered
             };
             let problems = regions.values().map(|it| it.problems).sum();
-            let duration = if is_disrupted { Duration::ZERO } else { now - self.disruptions.fleet };
+            let duration = if is_disrupted {
+                Duration::ZERO
+            } else {
+                now - self.monitoring.level2.disruptions.fleet
+            };
             if regions.len() <= 1 {
                 events.clear();
             }
             events.push(region_event(kind, "", problems).with_duration(duration));
-            self.disruptions.fleet = if is_disrupted { now } else { LogTime::NEVER };
+            self.monitoring.level2.disruptions.fleet =
+                if is_disrupted { now } else { LogTime::NEVER };
         }
 
         for event in events {

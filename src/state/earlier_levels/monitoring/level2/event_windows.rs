@@ -7,6 +7,7 @@ use imbl::OrdMap;
 use muster_log::{EventLimit, FleetEvent, Severity};
 
 use crate::events::{EventLog, is_about_cluster};
+use crate::level::{AppliedEntry, Feature};
 use crate::time::LogTime;
 
 /// Events of one kind and region in a window before further ones are only counted.
@@ -92,5 +93,23 @@ impl EventWindows {
 
     pub(crate) fn load(windows: Vec<EventLimit>) -> EventWindows {
         EventWindows { windows: windows.into_iter().map(|it| (window_key(&it), it)).collect() }
+    }
+}
+
+impl EventLog {
+    /// Level 1 records nothing.
+    pub(crate) fn record_at_level_2(&mut self, entry: AppliedEntry, event: FleetEvent) {
+        if !entry.has(Feature::FleetMonitoring) {
+            return;
+        }
+        let mut windows = std::mem::take(&mut self.level2);
+        windows.record(self, FleetEvent { index: entry.index, ..event }.with_time(entry.time));
+        self.level2 = windows;
+    }
+
+    pub(super) fn end_windows_at_level_2(&mut self, entry: AppliedEntry) {
+        let mut windows = std::mem::take(&mut self.level2);
+        windows.end_windows(self, entry.time, entry.index);
+        self.level2 = windows;
     }
 }

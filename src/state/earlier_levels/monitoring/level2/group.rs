@@ -3,8 +3,7 @@
 use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, Severity};
 
 use crate::State;
-use crate::fleet::Fleet;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Monitor;
 use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
 use crate::monitoring::muster_health::group::{license_notices, quota_event};
 use crate::monitoring::muster_health::members::member_event;
@@ -12,35 +11,36 @@ use crate::time::LogTime;
 
 impl State {
     pub(crate) fn evaluate_group_at_level_2(&mut self) {
-        let Fleet { monitoring, counts, .. } = &mut self.fleet;
-        let has_disruption_ended = monitoring.update_disruptions(counts, self.time);
-        monitoring.event_windows.end_windows(&mut monitoring.events, self.time, self.index);
-        monitoring.report_restore(self.quarantine.is_active());
+        let entry = self.entry();
+        let is_quarantined = self.quarantine.is_active();
+        let has_disruption_ended = self.monitor().update_disruptions_at_level_2(entry.time);
+        self.events.end_windows_at_level_2(entry);
+        self.monitor().report_restore(is_quarantined);
         if has_disruption_ended {
             self.fleet.all_changed();
         }
 
         let notices = license_notices(self);
         let number = u32::try_from(notices.len()).unwrap_or(0);
-        let last = std::mem::replace(&mut self.fleet.monitoring.license_notices, number);
+        let last = std::mem::replace(&mut self.monitoring.level2.license_notices, number);
         let license = if number > last { notices.into_iter().next_back() } else { None };
-        let quota = quota_event(self, self.fleet.monitoring.quota_near);
-        let was_near = std::mem::replace(&mut self.fleet.monitoring.quota_near, quota.is_some());
+        let quota = quota_event(self, self.monitoring.level2.quota_near);
+        let was_near = std::mem::replace(&mut self.monitoring.level2.quota_near, quota.is_some());
         let quota = if was_near { None } else { quota };
 
         for event in license.into_iter().chain(quota) {
-            self.fleet.monitoring.record_event(event);
+            self.monitor().record_event(event);
         }
     }
 }
 
-impl Monitoring {
+impl Monitor<'_> {
     /// Records when a quarantine after a restore starts and ends.
     fn report_restore(&mut self, is_quarantined: bool) {
-        if is_quarantined == self.quarantined {
+        if is_quarantined == self.monitoring.level2.quarantined {
             return;
         }
-        self.quarantined = is_quarantined;
+        self.monitoring.level2.quarantined = is_quarantined;
         let (kind, severity) = if is_quarantined {
             (FleetEventKind::RestoreQuarantined, Severity::Critical)
         } else {
@@ -55,13 +55,13 @@ impl Monitoring {
 
     /// Records which regions have disconnected or reconnected, before they are stored.
     pub(crate) fn record_regions_at_level_2(&mut self) {
-        let members = self.members.clone();
-        let before = self.disconnected_regions.clone();
+        let members = self.monitoring.members.clone();
+        let before = self.monitoring.disconnected_regions.clone();
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
             self.record_event(
                 region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
-                    .with_duration(self.now() - old.since()),
+                    .with_duration(self.entry.time - old.since()),
             );
         }
         for region in regions.iter().filter(|it| !before.iter().any(|old| old.region == **it)) {
@@ -80,7 +80,10 @@ impl Monitoring {
         let region = member.region.as_str();
         let was_unreachable = known.iter().any(|old| old.id == member.id && old.unreachable)
             && !disconnected(known).contains(region);
-        if member.unreachable && !was_unreachable && !disconnected(&self.members).contains(region) {
+        if member.unreachable
+            && !was_unreachable
+            && !disconnected(&self.monitoring.members).contains(region)
+        {
             let kind = FleetEventKind::MemberUnreachable;
             self.record_event(member_event(kind, Severity::Warning, member));
         } else if was_unreachable && !member.unreachable {
@@ -88,10 +91,11 @@ impl Monitoring {
             self.record_event(member_event(kind, Severity::Info, member));
         }
     }
+
     pub(crate) fn report_members_at_level_2(&mut self, members: &[GroupMemberState], now: LogTime) {
-        let known = std::mem::replace(&mut self.members, members.to_vec());
+        let known = std::mem::replace(&mut self.monitoring.members, members.to_vec());
         self.record_regions_at_level_2();
-        self.update_disconnected_regions(now);
+        self.monitoring.update_disconnected_regions(now);
         if known.is_empty() {
             return;
         }

@@ -5,30 +5,36 @@ use std::time::Duration;
 
 use muster_log::{Beat, BeatOutcome};
 
+use crate::fleet::Cluster;
 use crate::fleet::health::record::IntervalSource;
 use crate::fleet::health::status::Status;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::evidence::heartbeats::HeartbeatChange;
+use crate::monitoring::{Evaluator, Monitor};
 use crate::secret::Digest;
 use crate::time::LogTime;
 
-impl Fleet {
+impl Monitor<'_> {
     /// The heartbeat has passed all checks.
     pub(crate) fn store_heartbeat_at_level_2(
         &mut self,
         heartbeat: &Beat,
         secret: &Digest,
     ) -> BeatOutcome {
-        let now = self.monitoring.now();
-        let Some(cluster) = self.clusters.get_mut(heartbeat.id.as_str()).map(Arc::make_mut) else {
+        let now = self.entry.time;
+        let Some(cluster) = self.fleet.clusters.get_mut(heartbeat.id.as_str()).map(Arc::make_mut)
+        else {
             return BeatOutcome::IdOrSecretInvalid;
         };
         cluster.use_secret(secret, false, now);
-        let change = if self.monitoring.has(Feature::FleetMonitoring) {
-            self.monitoring.observe_heartbeat(cluster, heartbeat, now)
+        let change = if self.entry.has(Feature::FleetMonitoring) {
+            let evaluator = Evaluator {
+                entry: self.entry,
+                incidents: self.incidents,
+                monitoring: self.monitoring,
+            };
+            evaluator.observe_heartbeat(cluster, heartbeat, now)
         } else {
             observe_heartbeat_at_level_1(cluster)
         };
@@ -47,10 +53,10 @@ fn observe_heartbeat_at_level_1(cluster: &mut Cluster) -> Option<Box<HeartbeatCh
     has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)))
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// No outage is short, and each one is an excuse.
-    pub(crate) fn absence_at_level_2(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
-        let outages = self.outages.since(cluster.region(), last_heartbeat);
+    pub(crate) fn absence_at_level_2(self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
+        let outages = self.monitoring.outages.since(cluster.region(), last_heartbeat);
         Absence::with_short_limit(
             last_heartbeat,
             self.interval(cluster),

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use muster_log::Downtime;
 
+use crate::fleet::Cluster;
 use crate::fleet::health::record::ClusterHealth;
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::{CurrentDowntime, Outage, Timeline};
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
 use crate::limits;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::evidence::causes::Cause;
+use crate::monitoring::{Evaluator, Monitor};
 use crate::time::{DurationExt as _, LogTime};
 
 impl Timeline {
@@ -27,10 +27,10 @@ impl Timeline {
     }
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// When the first missing heartbeat was expected. An outage after it was missed does not excuse it.
-    fn down_since(&self, cluster: &Cluster) -> LogTime {
-        if !self.has(Feature::ExactDowntimes) {
+    fn down_since(self, cluster: &Cluster) -> LogTime {
+        if !self.entry.has(Feature::ExactDowntimes) {
             return self.absence(cluster).expected_at(1);
         }
         let health = &cluster.health;
@@ -113,28 +113,28 @@ fn shorten(period: &mut Downtime, outage: Outage, interval: Duration, now: LogTi
     period.end().is_none_or(|end| end > due + interval)
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
     pub(crate) fn excuse_absences_at_level_7(&mut self, region: &str, outage: Outage) {
-        if !self.monitoring.has(Feature::ExactDowntimes) {
+        if !self.entry.has(Feature::ExactDowntimes) {
             return;
         }
 
         let is_excused = |period: &Downtime| (outage.start..outage.end).contains(&period.start());
-        let affected = self.iter().filter(|(_, cluster)| {
+        let affected = self.fleet.iter().filter(|(_, cluster)| {
             cluster.health.timeline().periods.iter().any(is_excused)
                 && (region.is_empty() || cluster.region() == region)
         });
         let affected: Vec<_> = affected
-            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster)))
+            .map(|(id, cluster)| (id.to_owned(), self.evaluator().interval(cluster)))
             .collect();
 
-        let now = self.monitoring.now();
+        let now = self.entry.time;
         for (id, interval) in affected {
             let excuse = |period: &mut Downtime| {
                 !is_excused(period) || shorten(period, outage, interval, now)
             };
-            self.modify(&id, |cluster| {
+            self.fleet.modify(&id, |cluster| {
                 cluster
                     .health
                     .change_irregular(|stored| stored.timeline.periods.retain_mut(excuse));
@@ -144,22 +144,22 @@ impl Fleet {
 
     /// Stores an evaluation, with the downtime that follows from its state.
     pub(crate) fn apply_at_level_7(&mut self, id: &str, new: Evaluation, now: LogTime) {
-        let Some(cluster) = self.get(id) else { return };
-        let due = self.monitoring.down_since(cluster);
+        let Some(cluster) = self.fleet.get(id) else { return };
+        let due = self.evaluator().down_since(cluster);
         let planned_since = self.monitoring.maintenance.start_for(cluster, now);
-        let cause = self.monitoring.cause(cluster, now);
-        self.modify(id, |cluster| {
+        let cause = self.evaluator().cause(cluster, now);
+        self.fleet.modify(id, |cluster| {
             cluster.health.apply(new, now);
             cluster.health.update_downtime(due, planned_since, now, &cause);
         });
     }
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// A heartbeat without a problem ends the downtime at once, because no evaluation follows it.
-    pub(crate) fn observe_working_at_level_7(&self, cluster: &mut Cluster, now: LogTime) {
+    pub(crate) fn observe_working_at_level_7(self, cluster: &mut Cluster, now: LogTime) {
         cluster.health.note_working(now);
-        if self.has(Feature::Incidents) {
+        if self.entry.has(Feature::Incidents) {
             cluster.health.update_downtime(now, now, now, &Cause::default());
         }
     }

@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use muster_log::{ConditionKind, FleetEvent};
 
+use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
+use crate::monitoring::{Evaluator, Monitor};
 use crate::time::LogTime;
 
-impl Monitoring {
+impl Evaluator<'_> {
     pub(crate) fn evaluate_at_level_7(
-        &self,
+        self,
         cluster: &Cluster,
         now: LogTime,
     ) -> (Evaluation, Option<LogTime>) {
         let mut next = Earliest::default();
         let maintenance_end = self.maintenance_end(cluster, now);
         let mut new = self.evaluate_state(cluster, maintenance_end, now, &mut next);
-        if !self.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
             next.add(end);
             return (Evaluation { alerted, ..new }, next.time());
@@ -40,30 +40,30 @@ impl Monitoring {
         (new, next.time())
     }
 
-    pub(crate) fn is_absent_at_level_7(&self, cluster: &Cluster, now: LogTime) -> bool {
+    pub(crate) fn is_absent_at_level_7(self, cluster: &Cluster, now: LogTime) -> bool {
         self.report_absence(cluster).status(now) >= Status::Late
     }
 
     pub(crate) fn fails_in_outages_at_level_7(
-        &self,
+        self,
         kind: ConditionKind,
         has_reported_outage: bool,
     ) -> bool {
         let needs_writes = matches!(kind, ConditionKind::Locks | ConditionKind::Policies);
         let fails_with_probe =
             kind == ConditionKind::Client || (needs_writes && has_reported_outage);
-        kind <= ConditionKind::Pachd || (fails_with_probe && self.has(Feature::Probes))
+        kind <= ConditionKind::Pachd || (fails_with_probe && self.entry.has(Feature::Probes))
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     pub(crate) fn update_health_at_level_7(&mut self, id: &str, now: LogTime) {
-        if !self.monitoring.has(Feature::Incidents) {
+        if !self.entry.has(Feature::Incidents) {
             return self.evaluate_at_level_2(id, now);
         }
-        let Some(cluster) = self.get(id) else { return };
+        let Some(cluster) = self.fleet.get(id) else { return };
         let old = cluster.health.evaluation();
-        let (new, _) = self.monitoring.evaluate(cluster, now);
+        let (new, _) = self.evaluator().evaluate(cluster, now);
 
         self.apply_at_level_7(id, new, now);
         self.record_facts(id, None, old);
@@ -74,10 +74,10 @@ impl Fleet {
 
     /// A heartbeat causes no evaluation. Only its own event is recorded.
     pub(crate) fn record_arrival_at_level_7(&mut self, id: &str, arrival: Option<FleetEvent>) {
-        if self.monitoring.has(Feature::Incidents) {
+        if self.entry.has(Feature::Incidents) {
             self.update_incidents(id, Vec::from_iter(arrival));
         } else if let Some(arrival) = arrival {
-            self.monitoring.record_at_level_2(arrival.with_duration(Duration::ZERO));
+            self.record_arrival_at_level_2(arrival.with_duration(Duration::ZERO));
         }
     }
 }

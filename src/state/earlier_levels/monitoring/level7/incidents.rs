@@ -2,19 +2,19 @@
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
+use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
-use crate::fleet::{Cluster, Fleet};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
+use crate::monitoring::{Evaluator, Monitor};
 use crate::time::LogTime;
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// Whether the cluster needs an incident about its missing heartbeats.
-    pub(crate) fn is_unheard(&self, cluster: &Cluster, new: &Evaluation) -> bool {
+    pub(crate) fn is_unheard(self, cluster: &Cluster, new: &Evaluation) -> bool {
         let is_covered = new.flapping && self.flapping_covers(cluster) && !cluster.health.alerted;
         let is_missing = new.status == Status::Missing && !is_covered;
         new.overdue || new.status == Status::Lost || is_missing
@@ -22,7 +22,7 @@ impl Monitoring {
 
     /// The type and severity of that incident, if the cluster needs one.
     pub(crate) fn unheard_problem(
-        &self,
+        self,
         id: &str,
         cluster: &Cluster,
     ) -> Option<(FleetEventKind, Severity)> {
@@ -48,29 +48,27 @@ impl Monitoring {
     }
 
     /// Whether the incident about flapping stands for the times in which the cluster is MISSING.
-    fn flapping_covers(&self, cluster: &Cluster) -> bool {
-        !self.has(Feature::Probes) || cluster.problem().is_empty()
+    fn flapping_covers(self, cluster: &Cluster) -> bool {
+        !self.entry.has(Feature::Probes) || cluster.problem().is_empty()
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// At the upgrade to feature level 8: keeps these incidents open, without notifying anybody again.
     pub(crate) fn add_alarms_to_open_incidents(&mut self, now: LogTime) {
-        let open = self.monitoring.incidents.open_of(IncidentKind::ClusterUnheard);
+        let open = self.incidents.open_of(IncidentKind::ClusterUnheard);
         for incident in open.cloned().collect::<Vec<_>>() {
-            let Some(cluster) = self.get(&incident.subject) else { continue };
-            let trouble = Trouble::of_problem(&self.monitoring.cause(cluster, now).problem);
+            let Some(cluster) = self.fleet.get(&incident.subject) else { continue };
+            let trouble = Trouble::of_problem(&self.evaluator().cause(cluster, now).problem);
             let is_warning = incident.problem().kind() == FleetEventKind::ClusterMissing;
             let stage = if is_warning { Stage::Warning } else { Stage::Urgent };
             let alarm = Alarm { trouble, stage, is_watched: true, has_recovered: false };
 
-            self.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
-            self.monitoring.incidents.add_troubles(incident.id, [trouble.name()]);
+            self.fleet.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
+            self.incidents.add_troubles(incident.id, [trouble.name()]);
         }
     }
-}
 
-impl Monitoring {
     pub(crate) fn update_unheard_incident_at_level_7(
         &mut self,
         id: &str,
@@ -78,7 +76,7 @@ impl Monitoring {
         is_silenced: bool,
         facts: &mut Vec<FleetEvent>,
     ) {
-        let problem = self.unheard_problem(id, cluster);
+        let problem = self.evaluator().unheard_problem(id, cluster);
         self.update_incident(
             IncidentKind::ClusterUnheard,
             id,

@@ -17,7 +17,7 @@ use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::time::{DurationExt as _, LogTime};
 
@@ -41,10 +41,10 @@ pub(crate) struct Failure {
     has_recovered: bool,
 }
 
-impl Monitoring {
+impl Evaluator<'_> {
     /// The alarm that a cluster should have, given the rest of its `new` evaluation.
     pub(crate) fn evaluate_alarm_at_level_8(
-        &self,
+        self,
         cluster: &Cluster,
         new: &Evaluation,
         is_watched: bool,
@@ -76,7 +76,7 @@ impl Monitoring {
 
     /// Rule 1: the alarm of a cluster whose last report blames this component.
     fn with_failure(
-        &self,
+        self,
         cluster: &Cluster,
         alarm: Option<Alarm>,
         component: Component,
@@ -106,7 +106,7 @@ impl Monitoring {
 
     /// The failures must add up to the time for a confirmation, and must also have been reported over
     /// that time, so that a single restart is never enough.
-    fn are_confirmed(&self, failures: &[Failure], last_report: LogTime) -> bool {
+    fn are_confirmed(self, failures: &[Failure], last_report: LogTime) -> bool {
         let needed = self.grace().times(CONFIRMATION_HALF_PERIODS).divided_by(2);
         let total: Duration = failures.iter().map(|it| it.end - it.start).sum();
         let first = failures.last().map_or(last_report, |oldest| oldest.start);
@@ -115,7 +115,7 @@ impl Monitoring {
 
     /// The failures that count towards a confirmation, newest first. The last report counts until the
     /// next one is due.
-    pub(crate) fn recent_failures_at_level_8(&self, cluster: &Cluster) -> Vec<Failure> {
+    pub(crate) fn recent_failures_at_level_8(self, cluster: &Cluster) -> Vec<Failure> {
         let last_report = self.last_report(cluster);
         let window_start = last_report - self.window_at_level_8();
         let next_report = last_report + self.interval(cluster);
@@ -151,7 +151,7 @@ impl Monitoring {
 
     /// A cluster that has failed again after a recovery must work for the whole window.
     fn is_stable_at_level_8(
-        &self,
+        self,
         cluster: &Cluster,
         alarm: Alarm,
         now: LogTime,
@@ -168,10 +168,11 @@ impl Monitoring {
             && !self.has_gap(cluster, now)
     }
 
-    fn window_at_level_8(&self) -> Duration {
+    fn window_at_level_8(self) -> Duration {
         self.grace().times(WINDOW_PERIODS)
     }
-    pub(crate) fn contributing_troubles_at_level_8(&self, cluster: &Cluster) -> Vec<Trouble> {
+
+    pub(crate) fn contributing_troubles_at_level_8(self, cluster: &Cluster) -> Vec<Trouble> {
         let failures = self.recent_failures_at_level_8(cluster);
         failures.iter().map(|failure| Trouble::Down(failure.component)).collect()
     }

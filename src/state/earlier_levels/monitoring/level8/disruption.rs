@@ -12,10 +12,10 @@ use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::counts::{CountedBy, GroupCounts};
 use crate::fleet::health::timeline::Liveness;
-use crate::fleet::{Cluster, Fleet, OWN_ID};
+use crate::fleet::{Cluster, OWN_ID};
 use crate::incidents::{IncidentExt as _, new_incident};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Monitor;
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::time::DurationExt as _;
 
@@ -69,22 +69,22 @@ impl Share {
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// `confirmed` is the cluster whose outage has just been confirmed, if that is the occasion.
     pub(crate) fn update_disruptions_at_level_8(&mut self, confirmed: Option<&str>) {
-        let has_timelines = self.monitoring.has(Feature::Timelines);
-        let confirmed_region = confirmed.and_then(|id| self.get(id)).map(Cluster::region);
+        let has_timelines = self.entry.has(Feature::Timelines);
+        let confirmed_region = confirmed.and_then(|id| self.fleet.get(id)).map(Cluster::region);
 
         let mut regions = BTreeMap::<String, Share>::new();
         let mut all = Share { has_confirmation: confirmed.is_some(), ..Share::default() };
-        for (region, _, group) in self.counts.groups() {
+        for (region, _, group) in self.fleet.counts.groups() {
             let share = regions.entry(region.to_owned()).or_default();
             share.has_confirmation = confirmed_region == Some(region);
             share.add(group, has_timelines);
             all.add(group, has_timelines);
         }
 
-        let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
+        let own = self.fleet.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
         if has_timelines && let Some(own) = own.map(Cluster::counted_by) {
             all.remove(&own);
             regions.entry(own.region.as_ref().to_owned()).or_default().remove(&own);
@@ -96,7 +96,7 @@ impl Fleet {
     }
 
     fn has_fleet_incident(&self) -> bool {
-        self.monitoring.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()
+        self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()
     }
 
     fn update_fleet_incident(&mut self, all: Share, worst_region: Share) {
@@ -118,7 +118,7 @@ impl Fleet {
     /// Updates the open incidents of regions. New ones open only while the fleet has no incident.
     fn update_region_incidents(&mut self, regions: &BTreeMap<String, Share>) {
         let kind = IncidentKind::RegionDisrupted;
-        let open = self.monitoring.incidents.open_of(kind);
+        let open = self.incidents.open_of(kind);
         let mut affected: BTreeSet<String> = open.map(|it| it.subject.clone()).collect();
         if !self.has_fleet_incident() {
             let starting = regions.iter().filter(|(_, share)| share.starts_disruption());
@@ -151,26 +151,23 @@ impl Fleet {
         };
 
         if !is_disrupted {
-            let monitoring = &mut self.monitoring;
-            let calm_time = monitoring.incidents.mark_calm(kind, region, monitoring.now());
-            if calm_time >= monitoring.grace().times(RECOVERY_PERIODS) {
-                monitoring.resolve(kind, region, event(end));
+            let calm_time = self.incidents.mark_calm(kind, region, self.entry.time);
+            if calm_time >= self.monitoring.grace().times(RECOVERY_PERIODS) {
+                self.incident_handler().resolve(kind, region, event(end));
             }
             return;
         }
 
         let mut opening = event(start);
-        let is_new = self.monitoring.incidents.find_open(kind, region).is_none();
+        let is_new = self.incidents.find_open(kind, region).is_none();
         if is_new && share.failing > share.absent {
             let region = (kind == IncidentKind::RegionDisrupted).then_some(region);
-            opening.reason = self.most_common_problem(region);
+            opening.reason = self.fleet.most_common_problem(region);
         }
-        self.monitoring.incidents.end_calm(kind, region);
-        self.monitoring.raise(kind, region, opening, None);
+        self.incidents.end_calm(kind, region);
+        self.incident_handler().raise(kind, region, opening, None);
     }
-}
 
-impl Monitoring {
     /// The page that a cluster shares with an open disruption, if it had stopped working when that began.
     /// A warning has another page, so that its escalation still notifies.
     pub(crate) fn disruption_page_at_level_8(
@@ -200,9 +197,7 @@ impl Monitoring {
         let page = &disruption.updates.first()?.page;
         Some(if severity == Severity::Critical { page.clone() } else { format!("{page}-warning") })
     }
-}
 
-impl Fleet {
     pub(crate) fn follow_alarm_at_level_8(&mut self, id: &str, newly_confirmed: Option<Alarm>) {
         if newly_confirmed.is_some() {
             self.update_disruptions_at_level_8(Some(id));

@@ -2,15 +2,15 @@
 
 use crate::fleet::Cluster;
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
+use crate::monitoring::Evaluator;
 use crate::monitoring::evidence::causes::Cause;
 
-impl Monitoring {
+impl Evaluator<'_> {
     pub(crate) fn reported_problem_at_level_8<'c>(
-        &self,
+        self,
         cluster: &'c Cluster,
         cause: &'c Cause,
     ) -> &'c str {
-        if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() }
+        if self.entry.has(Feature::Probes) { &cause.problem } else { cluster.problem() }
     }
 }

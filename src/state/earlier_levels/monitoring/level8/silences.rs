@@ -6,25 +6,26 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, Silence};
 
 use crate::LogTime;
+use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
-use crate::fleet::{Cluster, Fleet};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::silences::immediate::{ids_text, silence_event};
+use crate::monitoring::{Evaluator, Monitor};
 
-impl Monitoring {
+impl Evaluator<'_> {
     pub(crate) fn apply_silence_fields_at_level_8(
-        &self,
+        self,
         command: &SetClusterAttributes,
         attributes: &mut Attributes,
     ) {
-        let now = self.now();
+        let now = self.entry.time;
         if let Some(until) = command.maintenance_until() {
             // An extension keeps the original start.
             if until <= now {
                 attributes.maintenance_since = LogTime::NEVER;
-            } else if attributes.maintenance_until <= now && self.has(Feature::ExactDowntimes) {
+            } else if attributes.maintenance_until <= now && self.entry.has(Feature::ExactDowntimes)
+            {
                 attributes.maintenance_since = now;
             }
             attributes.maintenance_until = until;
@@ -81,7 +82,7 @@ impl Attributes {
     }
 }
 
-impl Fleet {
+impl Monitor<'_> {
     /// Fills the clusters' lists of silences when the group reaches feature level 9.
     pub(crate) fn list_silences_of_level_8(&mut self, now: LogTime) {
         let listed = |old: &Attributes| {
@@ -89,15 +90,15 @@ impl Fleet {
             (!silences.is_empty()).then(|| Arc::new(Attributes { silences, ..old.clone() }))
         };
 
-        let before = self.clone();
+        let before = self.fleet.clone();
         for (id, cluster) in before.iter() {
             if let Some(new) = cluster.attributes.as_deref().and_then(listed) {
-                self.modify(id, |cluster| cluster.attributes = Some(new));
+                self.fleet.modify(id, |cluster| cluster.attributes = Some(new));
             }
         }
         for (id, (deleted, attributes)) in &before.deleted_attributes {
             if let Some(new) = listed(attributes) {
-                self.deleted_attributes.insert(Arc::clone(id), (*deleted, new));
+                self.fleet.deleted_attributes.insert(Arc::clone(id), (*deleted, new));
             }
         }
     }
@@ -112,7 +113,7 @@ impl Fleet {
         let mut ended = BTreeMap::<String, BTreeSet<&str>>::new();
         let mut started = BTreeSet::new();
         for (id, new) in changed {
-            let old = self.get(id).and_then(|cluster| cluster.attributes.as_deref());
+            let old = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref());
             if let Some(old) = old
                 && old.unfinished_maintenance().is_some()
                 && !old.has_same_maintenance(new)
@@ -127,7 +128,7 @@ impl Fleet {
         let event = |kind, name: &str| silence_event(kind, name, principal);
         for (name, ids) in ended {
             let end = event(FleetEventKind::MaintenanceEnded, &name);
-            self.monitoring.record_event(FleetEvent { previous: ids_text(ids), ..end });
+            self.record_event(FleetEvent { previous: ids_text(ids), ..end });
         }
         if !started.is_empty()
             && let Some((_, new)) = changed.first()
@@ -137,8 +138,7 @@ impl Fleet {
                 reason: new.maintenance_reason.clone(),
                 ..event(FleetEventKind::MaintenanceStarted, &new.maintenance_name)
             };
-            self.monitoring
-                .record_event(event.with_duration(new.maintenance_until - self.monitoring.now()));
+            self.record_event(event.with_duration(new.maintenance_until - self.entry.time));
         }
     }
 
@@ -146,7 +146,7 @@ impl Fleet {
     pub(crate) fn end_maintenance_at_level_8(&mut self, ids: &[String], now: LogTime) {
         let mut changed = Vec::new();
         for id in ids {
-            if let Some(old) = self.get(id).and_then(|cluster| cluster.attributes.as_deref())
+            if let Some(old) = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref())
                 && old.unfinished_maintenance().is_some_and(|end| end <= now)
             {
                 let new = Attributes { maintenance_since: LogTime::NEVER, ..old.clone() };
@@ -156,7 +156,7 @@ impl Fleet {
 
         self.record_maintenance_at_level_8(&changed, "");
         for (id, attributes) in changed {
-            self.modify(id, |cluster| cluster.attributes = Some(attributes));
+            self.fleet.modify(id, |cluster| cluster.attributes = Some(attributes));
         }
     }
 }
