@@ -102,7 +102,6 @@ struct FleetScan {
 }
 
 fn scan(state: &State, now: LogTime) -> FleetScan {
-    let monitoring = state.monitoring();
     // `None` for the empty region, with which comparisons are slow on some processors.
     let mut ages: BTreeMap<Option<&str>, [u64; AGES]> = BTreeMap::new();
     let mut scan = FleetScan::default();

@@ -86,7 +86,7 @@ impl Holder<'_> {
 
         // At another connector, an account that had the address before the move belongs to the same
         // person. The time of the move is the first use of the next address.
-        let first_uses = self.account.addresses.iter().map(|address| address.first_seen());
+        let first_uses = self.account.addresses.iter().map(AccountAddress::first_seen);
         let moved = first_uses.filter(|first| *first > self.address.seen()).min();
         other.address.first_seen() > moved.unwrap_or(current.seen())
     }

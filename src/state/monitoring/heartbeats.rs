@@ -85,7 +85,7 @@ impl Monitor<'_> {
         let Some((id, cluster)) = self.fleet.get_shared(id) else { return };
         self.fleet.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
 
-        let fact = self.arrival_event(&id, &cluster, &change);
+        let fact = arrival_event(&id, &cluster, &change);
         self.evaluate_after_heartbeat(&id, fact);
 
         let event = |kind| cluster_event(kind, &id, &cluster);
@@ -104,36 +104,6 @@ impl Monitor<'_> {
                 ..event(FleetEventKind::ClusterAuthChanged)
             });
         }
-    }
-
-    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
-    fn arrival_event(
-        &self,
-        id: &str,
-        cluster: &Cluster,
-        change: &HeartbeatChange,
-    ) -> Option<FleetEvent> {
-        let old = change.counted_by.status;
-        let new = cluster.health.status;
-        if old == Status::Pending {
-            return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
-        }
-
-        let was_unobserved = change.was_overdue && !cluster.health.overdue;
-        let has_recovered = old >= Status::Late && new < Status::Late;
-        if !was_unobserved && !has_recovered {
-            return None;
-        }
-
-        // Webhooks also get the recovery of a cluster that was muted after their notification.
-        let severity = if change.notified { Severity::Info } else { Severity::None };
-        let event = FleetEvent {
-            previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
-            current: new.name().to_owned(),
-            severity: severity.into(),
-            ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
-        };
-        Some(event.with_duration(change.absence))
     }
 
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
@@ -169,4 +139,29 @@ impl Monitor<'_> {
                 .modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
     }
+}
+
+/// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
+fn arrival_event(id: &str, cluster: &Cluster, change: &HeartbeatChange) -> Option<FleetEvent> {
+    let old = change.counted_by.status;
+    let new = cluster.health.status;
+    if old == Status::Pending {
+        return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
+    }
+
+    let was_unobserved = change.was_overdue && !cluster.health.overdue;
+    let has_recovered = old >= Status::Late && new < Status::Late;
+    if !was_unobserved && !has_recovered {
+        return None;
+    }
+
+    // Webhooks also get the recovery of a cluster that was muted after their notification.
+    let severity = if change.notified { Severity::Info } else { Severity::None };
+    let event = FleetEvent {
+        previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
+        current: new.name().to_owned(),
+        severity: severity.into(),
+        ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
+    };
+    Some(event.with_duration(change.absence))
 }

@@ -87,7 +87,7 @@ fn with_recipients(receiver: ReceiverRecord, recipients: Vec<RecipientRecord>) -
     let worst_result =
         results.max_by_key(|result| (!result.error.is_empty(), result.time())).cloned();
     let first_failure = recipients.iter().filter_map(RecipientRecord::failing_since).min();
-    let longest_pause = recipients.iter().map(|recipient| recipient.paused_until()).max();
+    let longest_pause = recipients.iter().map(RecipientRecord::paused_until).max();
 
     let receiver =
         ReceiverRecord { failed, results: Vec::from_iter(worst_result), recipients, ..receiver };

@@ -91,7 +91,7 @@ impl PeopleHandler<'_> {
         let matching_locks = self.management.locks.of_address(name);
         let locks: BTreeMap<_, _> =
             matching_locks.map(|lock| (lock.revision, lock.clone())).collect();
-        let Some(locked) = locks.values().map(|lock| lock.locked()).max() else {
+        let Some(locked) = locks.values().map(UserLock::locked).max() else {
             return Err(invalid("user", "no lock refuses this address"));
         };
         if locks.values().any(|lock| lock.accounts.is_empty()) {

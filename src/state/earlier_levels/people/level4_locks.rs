@@ -60,7 +60,7 @@ impl PeopleHandler<'_> {
             && person.email_verified
             && grant.scopes.iter().any(|scope| scope == "groups");
 
-        let management = &mut self.management;
+        let management = &mut *self.management;
         let mut user = management.users.get_or_new(&user_of(grant));
         user.set_seen(self.entry.time);
         if has_trusted_groups {

@@ -108,7 +108,7 @@ impl Evaluator<'_> {
     }
 
     /// The failure that an absent agent has reported last, if that was shortly before its absence.
-    pub(crate) fn last_problem<'c>(self, cluster: &'c Cluster) -> Option<&'c str> {
+    pub(crate) fn last_problem(self, cluster: &Cluster) -> Option<&str> {
         if !cluster.problem().is_empty() {
             return Some(cluster.problem());
         }

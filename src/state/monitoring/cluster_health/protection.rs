@@ -73,7 +73,7 @@ impl Evaluator<'_> {
     }
 
     /// A new failure comes first, then the current cause, and then the most basic one.
-    fn lasting_failures<'p>(self, protection: &'p Protection) -> Vec<&'p FailedCondition> {
+    fn lasting_failures(self, protection: &Protection) -> Vec<&FailedCondition> {
         let mut lasting: Vec<&FailedCondition> =
             protection.failures.iter().filter(|failure| failure.tolerated().is_zero()).collect();
         if !self.entry.has(Feature::CompleteConditions) {

@@ -166,7 +166,8 @@ fn check_window_names(window: &Silence, notes: NoteRule) -> Result<(), Rejection
 pub fn is_extended(window: &Silence) -> bool {
     window.is_waiting
         || !window.duration().is_zero()
-        || !(window.schedule.is_empty() && window.time_zone.is_empty())
+        || window.recurs()
+        || !window.time_zone.is_empty()
         || !window.clusters.is_empty()
 }
 
