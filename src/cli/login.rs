@@ -11,6 +11,8 @@ use muster_state::auth::principal::ROOT;
 use tonic::Status;
 
 use crate::arguments::confirm;
+use crate::client::config::context::Context;
+use crate::client::config::{ConfigFile, ContextKind, NamedContext};
 use crate::client::connect::{Invocation, Server};
 use crate::client::dial::{self, CacheScope};
 use crate::client::failures::is_auth_inactive;
@@ -21,8 +23,6 @@ use crate::job::JobOptions;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::login::{LoginMethod, NO_PROVIDER, authenticate};
 use crate::pachctl::auth::{store_token, tokens};
-use crate::pachctl::config::{ConfigFile, ContextKind, NamedContext};
-use crate::pachctl::context::Context;
 use crate::pachctl::contexts::read_server_cas;
 use crate::pachctl::create_context::warn_of_other_server;
 use crate::pachctl::logins::Logins;

@@ -14,8 +14,8 @@ use super::connection::{Connection, Source};
 use super::dial::{self, CacheScope};
 use super::remote::CONNECT_TIMEOUT;
 use super::target::{Target, context_target, target, warn_of_token_for_another_server};
+use crate::client::config::{ConfigFile, ContextKind, NamedContext};
 use crate::output::{self, Failure};
-use crate::pachctl::config::{ConfigFile, ContextKind, NamedContext};
 
 /// For asking the server of a context whether a given address belongs to its group.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);

@@ -37,9 +37,9 @@ use tonic_prost::ProstCodec;
 use super::connection::{Connection, Source};
 use super::dial;
 use super::target::Target;
+use crate::client::config::NamedContext;
 use crate::environment::Environment;
 use crate::output::{self, Failure};
-use crate::pachctl::config::NamedContext;
 
 /// Settings that apply to the whole command.
 #[derive(Clone, Debug)]

@@ -13,8 +13,8 @@ use super::choice::{Choice, Style};
 use super::connect::{Invocation, Server};
 use super::remote::{read_roots, read_token, unreadable_roots};
 use super::target::Target;
+use crate::client::config::ContextKind;
 use crate::output::{Exit, Failure};
-use crate::pachctl::config::ContextKind;
 
 /// The ID of the argument `--address`. Two commands use that flag for a cluster's address.
 pub const SERVER_ADDRESS: &str = "server_address";

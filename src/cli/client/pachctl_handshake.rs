@@ -9,12 +9,12 @@ use tonic::{Code, Status};
 use super::choice::{Choice, Style};
 use super::connect::{Invocation, Server};
 use super::failures::is_auth_inactive;
+use crate::client::compatible_version;
+use crate::client::config::context::Context;
+use crate::client::config::{ConfigError, ConfigFile, ContextKind};
 use crate::environment::Environment;
 use crate::format::go_format;
 use crate::output::{self, Failure};
-use crate::pachctl::config::{ConfigError, ConfigFile, ContextKind};
-use crate::pachctl::context::Context;
-use crate::pachctl::version::compatible_version;
 
 impl Server {
     /// Connects for a command that Muster shares with pachctl.

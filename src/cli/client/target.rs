@@ -12,11 +12,11 @@ use muster_text::TextError;
 use muster_text::pem::{self, PemError};
 
 use super::dial::known_replicas;
+use crate::client::config::context::Context;
+use crate::client::config::{ConfigFile, NamedContext};
 use crate::environment::Environment;
 use crate::format::go_format;
 use crate::output::{self, Failure};
-use crate::pachctl::config::{ConfigFile, NamedContext};
-use crate::pachctl::context::Context;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Target {

@@ -19,11 +19,11 @@ use super::site::{Host, PublicUrl, Site};
 use super::{
     Installation, KEYS, PUBLIC_FILES, SERVER, connector, files, install, public_certificate,
 };
+use crate::client::config::context::Context;
+use crate::client::config::{ConfigFile, NamedContext};
 use crate::environment::Environment;
 use crate::login;
 use crate::output::{self, Exit, Failure};
-use crate::pachctl::config::{ConfigFile, NamedContext};
-use crate::pachctl::context::Context;
 use crate::pachctl::contexts::read_server_cas;
 use crate::tls::{Authorities, create_failure, create_folder};
 

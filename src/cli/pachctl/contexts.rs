@@ -11,12 +11,12 @@ use muster_base::net::address::Address;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use serde_json::json;
 
-use super::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
-use super::context::{Context, canonical_key};
 use super::create_context::{self, ImportKube};
-use super::document::Node;
 use super::logins::Logins;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
+use crate::client::config::context::{Context, canonical_key};
+use crate::client::config::document::Node;
+use crate::client::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::dial::port_of_url;
 use crate::client::failures::raw;

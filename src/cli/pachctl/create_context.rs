@@ -5,10 +5,10 @@ use muster_base::net::address::Address;
 use muster_base::net::muster_address::MusterAddress;
 use muster_views::shell::quote;
 
-use super::config::{ConfigFile, ContextKind};
-use super::context::{Context, IMPORTED};
 use super::contexts::require_unused_name;
 use super::kube;
+use crate::client::config::context::{Context, IMPORTED};
+use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::dial::port_of_url;
 use crate::environment::Environment;
 use crate::output::{self, Failure};

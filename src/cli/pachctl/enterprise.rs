@@ -13,10 +13,10 @@ use muster_proto::v1::DescribeRequest;
 use serde_json::json;
 use tonic::Status;
 
-use super::config::{ConfigFile, ContextKind};
-use super::context::{Context, IMPORTED};
 use super::contexts::IgnoredArgs;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
+use crate::client::config::context::{Context, IMPORTED};
+use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::connect::{Invocation, Server};
 use crate::client::dial::port_of_url;
 use crate::client::failures::raw;

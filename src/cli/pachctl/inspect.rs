@@ -3,9 +3,9 @@
 use clap::Subcommand;
 use muster_pachyderm::admin_v2::ClusterInfo;
 
-use super::config::ContextKind;
-use super::document::Node;
 use super::raw::{Raw, flag, text};
+use crate::client::config::ContextKind;
+use crate::client::config::document::Node;
 use crate::client::connect::{Invocation, Server};
 use crate::output::{self, Failure};
 

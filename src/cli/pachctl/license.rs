@@ -17,11 +17,11 @@ use muster_proto::v1::GetLicenseDeliveryRequest;
 use muster_text::TextError;
 use serde_json::{Value, json};
 
-use super::config::ContextKind;
 use super::delete_cluster::DeleteCluster;
 use crate::arguments::confirm::ask_or_warn;
 use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::{Shown, ShownWithIgnored};
+use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::format::go_format;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{ConfigFile, NamedContext, replace_file};
+use crate::client::config::{ConfigFile, NamedContext, replace_file};
 use crate::output;
 
 #[derive(Default, Deserialize, Serialize)]

@@ -1,13 +1,10 @@
 //! Commands that Muster shares with pachctl: `license`, `enterprise`, `config`, `inspect` and
-//! `version`, and the config file that both use.
+//! `version`.
 
 pub(crate) mod auth;
-pub(crate) mod config;
-pub(crate) mod context;
 pub(crate) mod contexts;
 pub(crate) mod create_context;
 pub(crate) mod delete_cluster;
-mod document;
 pub(crate) mod enterprise;
 pub(crate) mod idp;
 pub(crate) mod input;

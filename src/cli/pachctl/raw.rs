@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::{Args, ValueEnum};
 
-use super::document::Node;
+use crate::client::config::document::Node;
 use crate::output::Failure;
 
 #[derive(Debug, Args)]

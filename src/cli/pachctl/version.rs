@@ -8,16 +8,12 @@ use muster_text::go_duration;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::config::ContextKind;
-use super::document::Node;
 use super::raw::{Raw, number, text};
+use crate::client::compatible_version;
+use crate::client::config::ContextKind;
+use crate::client::config::document::Node;
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::output::{self, Failure};
-
-/// The Pachyderm version whose commands and protocol Muster's client implements.
-pub(crate) fn compatible_version() -> Version {
-    Version { major: 2, minor: 11, micro: 6, ..Version::default() }
-}
 
 /// Print the Pachyderm versions that client and server implement. Muster's own version goes to
 /// standard error; `muster --version` prints only that.

@@ -14,9 +14,9 @@ use x509_parser::parse_x509_certificate;
 
 use super::ca::CertificateUse;
 use super::{Authorities, CreateError, LOCAL_HOSTS, now, parse_host, read_pem};
+use crate::client::config::replace_file;
 use crate::installation::Installation;
 use crate::output::{self, Failure};
-use crate::pachctl::config::replace_file;
 
 #[derive(Debug, Args)]
 pub(crate) struct Renew {

@@ -3,6 +3,9 @@
 //! It is shared with pachctl and both Python clients. Muster adds no keys that they do not know,
 //! and preserves keys that it does not know itself.
 
+pub(crate) mod context;
+pub(crate) mod document;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -12,8 +15,8 @@ use std::time::Duration;
 use muster_base::net::address::Address;
 use muster_text::{TextError, parse_error};
 
-use super::context::{Context, canonical_key};
-use super::document::Node;
+use self::context::{Context, canonical_key};
+use self::document::Node;
 use crate::environment::Environment;
 
 /// Why the config file cannot be used. Most texts are pachctl's.
@@ -434,5 +437,4 @@ fn rename(node: &mut Node, new: impl Fn(&str) -> Option<&'static str>) {
 }
 
 #[cfg(test)]
-#[path = "config_tests.rs"]
 mod tests;

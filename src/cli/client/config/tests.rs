@@ -1,6 +1,7 @@
 use expect_test::expect;
 
 use super::*;
+use crate::client::config::context;
 
 struct Home {
     folder: tempfile::TempDir,
@@ -177,7 +178,7 @@ fn other_spellings_are_converted() {
     assert!(file.text().contains("\"pachd_address\": \"grpcs://h:30650\""));
 }
 
-const IMPORTED_SOURCE: u64 = super::super::context::IMPORTED;
+const IMPORTED_SOURCE: u64 = context::IMPORTED;
 
 #[test]
 fn variables_take_precedence_over_the_file() {

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use muster_text::{TextError, parse_error};
 use serde::{Deserialize, Serialize};
 
+use crate::client::config::replace_file;
 use crate::output::Failure;
-use crate::pachctl::config::replace_file;
 
 pub(super) const CREDENTIALS: &str = "credentials.json";
 pub(super) const ROOT_TOKEN: &str = "root-token";

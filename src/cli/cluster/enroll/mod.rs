@@ -28,12 +28,12 @@ use self::plan::EnrollPlan;
 use super::change::Mode;
 use super::fleet_failure;
 use crate::arguments::confirm::ConfirmOptions;
+use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, read_roots, read_token};
 use crate::client::target::{Target, target};
 use crate::output::{self, Failure};
 use crate::pachctl::auth::activate::activate_repos_and_pipelines;
-use crate::pachctl::config::{ConfigFile, ContextKind};
 
 #[derive(Debug, Args)]
 pub(crate) struct Enroll {

@@ -6,10 +6,10 @@ use tonic::codegen::http::uri::PathAndQuery;
 
 use super::login_setup::{LoginFlags, LoginSetup, current_login};
 use super::{IgnoredArgs, ServerArgs, if_implemented, read_token, store_token};
+use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::output::{self, Failure};
-use crate::pachctl::config::{ConfigFile, ContextKind};
 
 /// pachctl's warning above a root token, unchanged.
 pub(super) const WARNING: &str = "WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR \

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use crate::arguments::confirm;
 use crate::arguments::shown::Shown;
+use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::output::{self, Failure};
-use crate::pachctl::config::ContextKind;
 
 /// Printed in the help and after the role was granted.
 pub(super) const ROBOT_USER: &str = "robotUser can create tokens for every robot, including \

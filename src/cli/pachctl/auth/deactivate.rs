@@ -12,10 +12,10 @@ use tonic::Status;
 
 use super::login_setup::current_login;
 use super::{if_implemented, write_notice};
+use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, is_auth_inactive};
 use crate::output::{self, Failure};
-use crate::pachctl::config::ContextKind;
 
 /// Limits the input that is read for a confirmation.
 const CONFIRMATION_BYTES_MAX: u64 = 1 << 20;

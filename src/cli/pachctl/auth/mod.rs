@@ -20,9 +20,9 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 pub(crate) use self::login::open_browser;
-use super::config::{ConfigFile, ContextKind};
 use super::contexts::IgnoredArgs;
 use crate::arguments::shown::Shown;
+use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::output::{self, Failure};

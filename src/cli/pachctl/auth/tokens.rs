@@ -11,11 +11,11 @@ use serde_json::json;
 use super::activate::WARNING;
 use super::{IgnoredArgs, ServerArgs, read_token};
 use crate::arguments::shown::Shown;
+use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::format::go_format;
 use crate::output::{self, Failure};
-use crate::pachctl::config::ContextKind;
 
 #[derive(Debug, Args)]
 pub(crate) struct Whoami {

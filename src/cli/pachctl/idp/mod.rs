@@ -17,10 +17,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::config::ContextKind;
 use super::input;
 use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
+use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::client::remote::request_failure;
