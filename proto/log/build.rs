@@ -21,7 +21,7 @@ const DURATIONS: &[&str] = &[
     "FleetEvent.duration",
     "Protection.period",
     "RestartLease.pause_max",
-    "Silence.duration",
+    "SilenceRecord.duration",
 ];
 
 /// The points in time for which zero means that there is none.
@@ -58,6 +58,7 @@ const OPTIONAL_TIMES: &[&str] = &[
 fn main() -> Result {
     // The box keeps each command in memory small.
     let builder = builder(SECRET).bytes(".").boxed(".muster.log.v1.IssueCode.session");
+    let builder = builder.boxed(".muster.log.v1.Command.planned_request");
     let builder = builder.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
     compile(builder, &["muster/log"], &[])?;
     generate_time_fields()

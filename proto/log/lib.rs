@@ -2,7 +2,6 @@
 
 #![expect(clippy::pedantic, reason = "generated code")]
 
-mod silence;
 pub mod time;
 mod time_fields;
 

@@ -31,6 +31,7 @@ impl RequestTimeout {
         Ok(Call {
             caller: caller(metadata)?,
             request_id: request_id(metadata)?,
+            planned_request: None,
             deadline: Instant::now() + self.for_request(metadata),
             consistency: staleness::requested_freshness(metadata)?,
             origin: CallOrigin::default(),

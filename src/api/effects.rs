@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::{IncidentKind, Severity, Silence};
+use muster_log::{IncidentKind, Severity};
 use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::timeline::Liveness;
+use muster_state::fleet::silence::Silence;
 use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
@@ -22,9 +23,9 @@ use crate::role_effects::ClusterRoles;
 pub(crate) struct Comparison<'a> {
     before: Side<'a>,
     after: Side<'a>,
-    /// The names of the maintenance windows that exist in either state.
-    windows: BTreeSet<&'a str>,
-    changed_windows: BTreeSet<&'a str>,
+    /// The names of the maintenance silences that exist in either state.
+    silences: BTreeSet<&'a str>,
+    changed_silences: BTreeSet<&'a str>,
     /// Both the earlier and the later version of each policy that has changed.
     changed_policies: Vec<&'a Policy>,
     receivers: Vec<Routes<'a>>,
@@ -69,15 +70,16 @@ enum Coverage {
 
 impl<'a> Comparison<'a> {
     pub(crate) fn new(before: &'a State, after: &'a State) -> Self {
-        let mut windows = BTreeSet::new();
-        let mut changed_windows = BTreeSet::new();
+        let mut silences = BTreeSet::new();
+        let mut changed_silences = BTreeSet::new();
         let mut changed_policies = Vec::new();
         for (one, other) in [(before, after), (after, before)] {
-            for window in one.monitoring().maintenance().iter().map(|parsed| &parsed.window) {
-                let twin = other.monitoring().maintenance().get(&window.name);
-                windows.insert(window.name.as_str());
-                if twin.is_none_or(|twin| twin.window != *window) {
-                    changed_windows.insert(window.name.as_str());
+            for silence in one.monitoring().planned_silences().iter().map(|parsed| &parsed.silence)
+            {
+                let twin = other.monitoring().planned_silences().get(&silence.name);
+                silences.insert(silence.name.as_str());
+                if twin.is_none_or(|twin| twin.silence != *silence) {
+                    changed_silences.insert(silence.name.as_str());
                 }
             }
             changed_policies.extend(one.management().policies().iter().filter(|policy| {
@@ -89,8 +91,8 @@ impl<'a> Comparison<'a> {
         Comparison {
             before: Side { state: before, evaluated: before.clone() },
             after: Side { state: after, evaluated: after.clone() },
-            windows,
-            changed_windows,
+            silences,
+            changed_silences,
             changed_policies,
             receivers: Vec::new(),
             excused_outages: Vec::new(),
@@ -122,18 +124,15 @@ impl<'a> Comparison<'a> {
         Effects { digest: self.digest.finalize().to_vec(), warnings, ..self.sum.into_effects() }
     }
 
-    /// A confirmation does not hold for another window or receiver with the same name.
+    /// A confirmation does not hold for another silence or receiver with the same name.
     fn digest_replaced(&mut self) {
         let before = self.before.state;
-        let windows = before.monitoring().maintenance();
-        for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
+        let silences = before.monitoring().planned_silences();
+        for old in self.changed_silences.iter().filter_map(|name| silences.get(name)) {
             // The digest omits the fields that change as time passes.
-            let lasting = Silence {
-                start_us: 0,
-                end_us: if old.window.schedule.is_empty() { old.window.end_us } else { 0 },
-                is_waiting: false,
-                ..old.window.clone()
-            };
+            let end = if old.silence.recurs() { LogTime::NEVER } else { old.silence.lasts_until() };
+            let lasting = muster_log::SilenceRecord { is_waiting: false, ..old.silence.record() };
+            let lasting = lasting.with_start(LogTime::NEVER).with_end(end);
             self.digest.update(lasting.encode_length_delimited_to_vec());
         }
 
@@ -166,7 +165,7 @@ impl<'a> Comparison<'a> {
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(id, old, new));
         }
-        if (is_changed || !self.changed_windows.is_empty())
+        if (is_changed || !self.changed_silences.is_empty())
             && old.is_some_and(|old| self.before.has_unplanned_outage(old))
             && after.evaluator().maintenance_end(new, after.time()).is_some()
         {
@@ -192,8 +191,8 @@ impl<'a> Comparison<'a> {
 
     fn maintenance_effects(&mut self, change: &ClusterChange<'_>) -> Vec<Effect> {
         let ClusterChange { id, old, new, is_changed } = *change;
-        let old_windows = self.before.state.monitoring().maintenance();
-        let window_names = if is_changed { &self.windows } else { &self.changed_windows };
+        let old_silences = self.before.state.monitoring().planned_silences();
+        let silence_names = if is_changed { &self.silences } else { &self.changed_silences };
         let mut immediate = Vec::new();
         if is_changed {
             immediate.extend(old.into_iter().flat_map(|old| self.before.immediate_silences(old)));
@@ -202,15 +201,15 @@ impl<'a> Comparison<'a> {
         let own_names: BTreeSet<&str> = immediate.iter().map(|it| it.name.as_str()).collect();
 
         let mut effects = Vec::new();
-        for name in window_names.union(&own_names) {
+        for name in silence_names.union(&own_names) {
             let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
             let has = self.after.coverage(name, id, new);
             if had == has {
                 continue;
             }
 
-            // `digest_replaced` covers only a maintenance that had a window.
-            if old_windows.get(name).is_none() {
+            // `digest_replaced` covers only a maintenance that had a silence.
+            if old_silences.get(name).is_none() {
                 self.digest.update(format!("{had:?}"));
             }
             let kind = if had < has {
@@ -285,10 +284,10 @@ impl<'a> Routes<'a> {
 }
 
 impl Side<'_> {
-    /// A mute counts as an attribute of its cluster, and is no effect.
+    /// `muted` is an attribute of its cluster, and is no effect.
     fn immediate_silences(&self, cluster: &Cluster) -> impl Iterator<Item = Silence> + use<> {
         let all = self.state.evaluator().immediate_silences(cluster, self.state.time());
-        all.into_iter().filter(|it| !it.is_mute())
+        all.into_iter().filter(|it| !it.is_muted_attribute())
     }
 
     /// Whether the cluster is down or silent, and that lowers its availability.
@@ -299,16 +298,17 @@ impl Side<'_> {
             && evaluator.maintenance_end(cluster, now).is_none()
     }
 
-    fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
-        let immediate = self.immediate_silences(cluster).find(|it| it.name == window);
-        let by_attributes = immediate.map_or(Coverage::None, |it| Coverage::RunningUntil(it.end()));
-        let window = self.state.monitoring().maintenance().get(window);
-        let by_window = match window.filter(|window| window.selects(id, cluster)) {
+    fn coverage(&self, silence: &str, id: &str, cluster: &Cluster) -> Coverage {
+        let immediate = self.immediate_silences(cluster).find(|it| it.name == silence);
+        let by_attributes =
+            immediate.map_or(Coverage::None, |it| Coverage::RunningUntil(it.lasts_until()));
+        let silence = self.state.monitoring().planned_silences().get(silence);
+        let by_silence = match silence.filter(|silence| silence.selects(id, cluster)) {
             None => Coverage::None,
-            Some(parsed) if parsed.window.is_waiting => Coverage::Planned,
-            Some(parsed) => Coverage::RunningUntil(parsed.window.end()),
+            Some(parsed) if parsed.silence.is_waiting() => Coverage::Planned,
+            Some(parsed) => Coverage::RunningUntil(parsed.silence.lasts_until()),
         };
-        by_attributes.max(by_window)
+        by_attributes.max(by_silence)
     }
 
     /// None without an open incident.

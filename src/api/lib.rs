@@ -8,6 +8,7 @@ mod doctor;
 mod dry_run;
 mod effects;
 mod middleware;
+mod repetition;
 mod restarts;
 mod role_effects;
 mod router;

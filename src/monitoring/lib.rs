@@ -1,6 +1,7 @@
 //! The monitoring of the fleet outside the replicated state: when clusters are evaluated, when a
-//! maintenance recurs, and the metrics.
+//! silence recurs, what a request changes about it, and the metrics.
 
 pub mod gauges;
 pub mod recurrence;
 pub mod schedule;
+pub mod silences;

@@ -1,12 +1,14 @@
-//! When a maintenance recurs. Releases have different time zone data, so the replicated state only
+//! When a silence recurs. Releases have different time zone data, so the replicated state only
 //! stores the results. Times of type `i64` are seconds since the Unix epoch.
 
 use std::iter::successors;
+use std::time::Duration;
 
 use muster_base::calendar::CronExpression;
 pub use muster_base::calendar::Zone;
-use muster_log::{NextOccurrence, Rejection, RejectionKind, Silence};
-use muster_state::monitoring::silences::windows::SCHEDULE_BYTES_MAX;
+use muster_log::{NextOccurrence, Rejection, RejectionKind};
+use muster_state::fleet::silence::{Schedule, Silence};
+use muster_state::monitoring::silences::commands::SCHEDULE_BYTES_MAX;
 use muster_state::rejection::{self, invalid};
 use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State, limits};
@@ -22,27 +24,46 @@ fn seconds(time: LogTime) -> Option<i64> {
     i64::try_from(time.as_seconds()).ok()
 }
 
-/// The start of the occurrence that follows the one in the window, and is not over at `now`. None if
-/// the window does not recur.
-pub fn next_start(window: &Silence, now: LogTime) -> Option<LogTime> {
-    let schedule: CronExpression = window.schedule.parse().ok()?;
-    let zone: Zone = window.time_zone.parse().ok()?;
-
-    let after = seconds(window.start().max(now - window.duration()))?;
-    let local = successors(schedule.after(zone.local(after)?), |last| schedule.after(*last));
+/// The start of the occurrence that follows the one at `last`, and is not over at `now`.
+pub fn start_after(
+    schedule: &Schedule,
+    zone: &str,
+    last: LogTime,
+    now: LogTime,
+) -> Option<LogTime> {
+    let cron: CronExpression = schedule.cron.parse().ok()?;
+    let zone: Zone = zone.parse().ok()?;
+    let after = seconds(last.max(now - schedule.duration))?;
+    let local = successors(cron.after(zone.local(after)?), |last| cron.after(*last));
     let start = local.map_while(|local| zone.resolve(local)).find(|start| *start > after)?;
     Some(LogTime::from_seconds(u64::try_from(start).ok()?))
 }
 
-/// The next start of each recurring window whose occurrence is over.
+/// The start of the occurrence after the stored one. None if the silence does not recur.
+pub fn next_start(silence: &Silence, now: LogTime) -> Option<LogTime> {
+    start_after(silence.schedule()?, silence.time_zone(), silence.start(), now)
+}
+
+/// The start and the end of the running occurrence, or else of the next one.
+pub fn occurrence(silence: &Silence, now: LogTime) -> (LogTime, LogTime) {
+    if silence.is_waiting()
+        && silence.lasts_until() <= now
+        && let Some((next, schedule)) = next_start(silence, now).zip(silence.schedule())
+    {
+        return (next, next + schedule.duration);
+    }
+    (silence.start(), silence.lasts_until())
+}
+
+/// The next start of each recurring silence whose occurrence is over.
 pub fn next_occurrences(state: &State, now: LogTime) -> Vec<NextOccurrence> {
-    let windows = state.monitoring().maintenance().iter().map(|it| &it.window);
-    let over = windows.filter(|it| !it.schedule.is_empty() && it.end() <= now);
-    let next = over.filter_map(|window| {
+    let silences = state.monitoring().planned_silences().iter().map(|it| &it.silence);
+    let over = silences.filter(|it| it.lasts_until() <= now);
+    let next = over.filter_map(|silence| {
         Some(NextOccurrence {
-            name: window.name.clone(),
-            previous_start_us: window.start_us,
-            start_us: next_start(window, now)?.as_micros(),
+            name: silence.name.clone(),
+            previous_start_us: silence.start().as_micros(),
+            start_us: next_start(silence, now)?.as_micros(),
         })
     });
     next.collect()
@@ -75,28 +96,28 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Checks the schedule of a new window, and returns the start of its first occurrence, which may be
+/// Checks the schedule of a new silence, and returns the start of its first occurrence, which may be
 /// running at `now`.
-pub fn first_start(window: &Silence, now: LogTime) -> Result<LogTime, Rejection> {
-    limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
+pub fn first_start(schedule: &Schedule, zone: &str, now: LogTime) -> Result<LogTime, Rejection> {
+    limits::check_text("schedule", &schedule.cron, SCHEDULE_BYTES_MAX)?;
     let unusable = || {
         invalid("schedule", "it must be a cron expression such as 0 2 * * SAT, of days that exist")
     };
-    let schedule: CronExpression = window.schedule.parse().map_err(|_| unusable())?;
-    check_unambiguous(&window.schedule).map_err(|problem| invalid("schedule", problem))?;
-    check_duration(window, &schedule, now)?;
+    let cron: CronExpression = schedule.cron.parse().map_err(|_| unusable())?;
+    check_unambiguous(&schedule.cron).map_err(|problem| invalid("schedule", problem))?;
+    check_duration(schedule.duration, &cron, now)?;
 
-    next_start(window, now).ok_or_else(unusable)
+    start_after(schedule, zone, LogTime::NEVER, now).ok_or_else(unusable)
 }
 
 /// Checks that each occurrence ends before the next one starts. Otherwise a mistake could prevent
 /// all incidents of the clusters forever.
 fn check_duration(
-    window: &Silence,
+    duration: Duration,
     schedule: &CronExpression,
     now: LogTime,
 ) -> Result<(), Rejection> {
-    if window.duration().as_secs() == 0 {
+    if duration.as_secs() == 0 {
         return Err(invalid("duration", "it must be at least a second"));
     }
 
@@ -105,7 +126,7 @@ fn check_duration(
         successors(first, |last| schedule.after(*last)).take(COMPARED_STARTS).collect();
     let gaps = starts.iter().zip(starts.iter().skip(1)).map(|(one, next)| next.abs_diff(*one));
     if let Some(gap) = gaps.min()
-        && gap <= window.duration().as_secs()
+        && gap <= duration.as_secs()
     {
         let gap = format_seconds(gap);
         let problem =
@@ -113,6 +134,12 @@ fn check_duration(
         return Err(rejection::with_subject(RejectionKind::FieldInvalid, &problem));
     }
     Ok(())
+}
+
+/// The name as the time zone database spells it. An empty one stays empty.
+pub fn zone_name(name: &str) -> Result<String, Rejection> {
+    let zone: Zone = name.parse().map_err(|problem| invalid("time zone", problem))?;
+    Ok(if name.is_empty() { "" } else { zone.name() }.to_owned())
 }
 
 #[cfg(test)]
@@ -127,37 +154,32 @@ mod tests {
         )
     }
 
-    fn window(schedule: &str, zone: &str, minutes: u64) -> Silence {
-        Silence {
-            schedule: schedule.to_owned(),
-            time_zone: zone.to_owned(),
-            duration_us: minutes * 60_000_000,
-            ..Silence::default()
-        }
+    fn silence<'a>(cron: &str, zone: &'a str, minutes: u64) -> (Schedule, &'a str) {
+        (Schedule { cron: cron.to_owned(), duration: Duration::from_mins(minutes) }, zone)
     }
 
     /// The first three starts, each computed at the end of the previous occurrence.
-    fn starts(mut window: Silence, now: &str) -> [String; 3] {
-        let (zone, mut now) = (window.time_zone.parse::<Zone>().unwrap(), at(now));
+    fn starts((schedule, zone): (Schedule, &str), now: &str) -> [String; 3] {
+        let (mut start, mut now) = (LogTime::NEVER, at(now));
         [(); 3].map(|()| {
-            window.start_us = next_start(&window, now).unwrap().as_micros();
-            now = LogTime::from_micros(window.start_us + window.duration_us);
-            zone.format(window.start_us).unwrap()
+            start = start_after(&schedule, zone, start, now).unwrap();
+            now = start + schedule.duration;
+            zone.parse::<Zone>().unwrap().format(start.as_micros()).unwrap()
         })
     }
 
     #[test]
     fn a_skipped_start_is_at_the_change_of_the_clocks() {
         assert_eq!(
-            starts(window("30 2 * * *", "Europe/Berlin", 120), "2030-03-29T12:00:00Z"),
+            starts(silence("30 2 * * *", "Europe/Berlin", 120), "2030-03-29T12:00:00Z"),
             ["2030-03-30T02:30:00+01:00", "2030-03-31T03:00:00+02:00", "2030-04-01T02:30:00+02:00"]
         );
         assert_eq!(
-            starts(window("0 * * * *", "Europe/Berlin", 10), "2030-03-31T00:30:00+01:00"),
+            starts(silence("0 * * * *", "Europe/Berlin", 10), "2030-03-31T00:30:00+01:00"),
             ["2030-03-31T01:00:00+01:00", "2030-03-31T03:00:00+02:00", "2030-03-31T04:00:00+02:00"]
         );
         assert_eq!(
-            starts(window("@daily", "America/Santiago", 60), "2024-09-06T12:00:00Z"),
+            starts(silence("@daily", "America/Santiago", 60), "2024-09-06T12:00:00Z"),
             ["2024-09-07T00:00:00-04:00", "2024-09-08T01:00:00-03:00", "2024-09-09T00:00:00-03:00"]
         );
     }
@@ -171,14 +193,14 @@ mod tests {
             ("0 2 */10 * *", ["01-01", "01-11", "01-21"]),
         ] {
             assert_eq!(check_unambiguous(schedule), Ok(()));
-            let starts = starts(window(schedule, "", 30), "2030-01-01T00:00:00Z");
+            let starts = starts(silence(schedule, "", 30), "2030-01-01T00:00:00Z");
             assert_eq!(starts, days.map(|day| format!("2030-{day}T02:00:00Z")), "{schedule}");
         }
     }
 
     #[test]
     fn a_repeated_start_counts_once() {
-        let nightly = window("30 2 * * *", "europe/BERLIN", 10);
+        let nightly = silence("30 2 * * *", "europe/BERLIN", 10);
         assert_eq!(
             starts(nightly.clone(), "2030-10-25T12:00:00Z"),
             ["2030-10-26T02:30:00+02:00", "2030-10-27T02:30:00+02:00", "2030-10-28T02:30:00+01:00"]
@@ -188,15 +210,21 @@ mod tests {
 
     #[test]
     fn a_running_occurrence_is_found_and_past_ones_are_not() {
-        let mut weekly = window("0 22 * * FRI", "", 48 * 60);
+        let (weekly, _) = silence("0 22 * * FRI", "", 48 * 60);
         let (friday, next) = (at("2030-01-04T22:00:00Z"), at("2030-01-11T22:00:00Z"));
-        assert_eq!(first_start(&weekly, at("2030-01-06T21:59:59Z")), Ok(friday));
-        assert_eq!(first_start(&weekly, at("2030-01-06T22:00:00Z")), Ok(next));
+        assert_eq!(first_start(&weekly, "", at("2030-01-06T21:59:59Z")), Ok(friday));
+        assert_eq!(first_start(&weekly, "", at("2030-01-06T22:00:00Z")), Ok(next));
         let saturday = at("2030-01-05T12:00:00Z");
-        weekly.start_us = at("2029-06-01T22:00:00Z").as_micros();
-        assert_eq!(next_start(&weekly, saturday), Some(friday), "after an outage");
-        weekly.start_us = saturday.as_micros();
-        assert_eq!(next_start(&weekly, saturday), Some(next), "after an early end");
+        let after = |start| {
+            let record =
+                muster_log::SilenceRecord { schedule: weekly.cron.clone(), ..<_>::default() };
+            next_start(
+                &Silence::load(&record.with_duration(weekly.duration).with_start(start)),
+                saturday,
+            )
+        };
+        assert_eq!(after(at("2029-06-01T22:00:00Z")), Some(friday), "after an outage");
+        assert_eq!(after(saturday), Some(next), "after an early end");
     }
 
     #[test]
@@ -215,10 +243,13 @@ mod tests {
             ("0 */624 * * *", 30, "must not exceed the range"),
             ("0 0 * * SAT,SUN", 36 * 60, "shorter than"),
         ] {
-            let rejected = format!("{:?}", first_start(&window(schedule, "", minutes), now));
+            let rejected = format!("{:?}", first_start(&silence(schedule, "", minutes).0, "", now));
             assert!(rejected.contains(problem), "{schedule}: {rejected}");
         }
-        assert_eq!(first_start(&window("0 0 29 2 *", "", 60), now), Ok(at("2032-02-29T00:00:00Z")));
+        assert_eq!(
+            first_start(&silence("0 0 29 2 *", "", 60).0, "", now),
+            Ok(at("2032-02-29T00:00:00Z"))
+        );
         assert!("Berlin".parse::<Zone>().is_err());
     }
 }

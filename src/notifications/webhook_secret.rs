@@ -71,7 +71,7 @@ pub fn reencrypt_webhook_secrets(
 }
 
 /// The secrets that sign at `now`: the current one, and for a limited time the previous one.
-pub(crate) fn decrypt(
+pub fn decrypt(
     receiver: &ReceiverRecord,
     key: Option<&DataKey>,
     now: LogTime,

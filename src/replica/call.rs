@@ -18,6 +18,8 @@ pub struct Call {
     pub caller: Caller,
     /// The idempotency key; empty for none.
     pub request_id: String,
+    /// Identifies a repetition, if the server plans the command from the request.
+    pub planned_request: Option<Box<muster_log::PlannedRequest>>,
     pub deadline: Instant,
     /// Only used by reads.
     pub consistency: ReadConsistency,
@@ -188,6 +190,7 @@ impl Call {
         Call {
             caller,
             request_id: String::new(),
+            planned_request: None,
             deadline,
             consistency: ReadConsistency::Linearizable,
             origin: CallOrigin::default(),
@@ -200,7 +203,7 @@ impl Call {
     /// entry would only return the reply of the first one.
     #[must_use]
     pub fn without_request_id(&self) -> Call {
-        Call { request_id: String::new(), ..self.clone() }
+        Call { request_id: String::new(), planned_request: None, ..self.clone() }
     }
 }
 

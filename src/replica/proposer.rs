@@ -93,6 +93,7 @@ impl Proposer<'_> {
         let command = Command {
             caller: Some(call.caller),
             request_id: call.request_id,
+            planned_request: call.planned_request,
             context,
             kind: Some(kind),
         };

@@ -4,7 +4,7 @@
 use muster_log::record::Kind;
 use muster_log::{
     ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, ManagementRecords,
-    MonitoringRecord, ReceiverRecord, Record, Silence,
+    MonitoringRecord, ReceiverRecord, Record, SilenceRecord,
 };
 
 use crate::snapshot::StateLoadError;
@@ -68,13 +68,13 @@ impl ClockReset {
 
     /// A later start was given as a date, which stays. The leader computes the next occurrence of a
     /// schedule again.
-    fn maintenance(self, window: &mut Silence) {
-        if !window.schedule.is_empty() {
-            window.set_start(LogTime::NEVER);
-            window.set_end(LogTime::NEVER);
-            window.is_waiting = true;
-        } else if !window.is_waiting {
-            window.set_end(self.expiry(window.end()));
+    fn maintenance(self, silence: &mut SilenceRecord) {
+        if !silence.schedule.is_empty() {
+            silence.set_start(LogTime::NEVER);
+            silence.set_end(LogTime::NEVER);
+            silence.is_waiting = true;
+        } else if !silence.is_waiting {
+            silence.set_end(self.expiry(silence.end()));
         }
     }
 
@@ -160,7 +160,7 @@ impl ClockReset {
             own.days.retain(|day| day.end() <= self.now);
             own.set_known_since(self.past(own.known_since()));
         }
-        record.maintenance.iter_mut().for_each(|window| self.maintenance(window));
+        record.maintenance.iter_mut().for_each(|silence| self.maintenance(silence));
         record.set_available_until(LogTime::NEVER);
         record.term = 0;
         record.set_fleet_disrupted(LogTime::NEVER);

@@ -144,6 +144,10 @@ pub enum Feature {
     OneTimeCodes,
     /// The restart lease of a rollout has the revision of its pods, and allows longer pauses.
     RolloutRevisions,
+    /// A past end of the maintenance ends all of the caller's own maintenances of a cluster.
+    OwnSilencesEnd,
+    /// A repeated request is recognized before it is planned, and gets its first response.
+    PlannedRequests,
 }
 
 impl Feature {
@@ -203,7 +207,7 @@ impl Feature {
             | Self::AuditClasses
             | Self::IndependentSilences
             | Self::OneTimeCodes => 9,
-            Self::RolloutRevisions => 10,
+            Self::RolloutRevisions | Self::OwnSilencesEnd | Self::PlannedRequests => 10,
         }
     }
 }

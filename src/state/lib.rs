@@ -239,6 +239,9 @@ impl State {
             self.auth.mark_root_used(command.caller.as_ref());
         }
         command::check_names(kind, self)?;
+        if command.planned_request.is_some() {
+            self.require(Feature::PlannedRequests)?;
+        }
 
         let Some(request) = IdempotentRequest::of(command)? else {
             let done = command::execute(kind, self, &principal)?;
@@ -255,7 +258,7 @@ impl State {
         principal: &Principal,
         request: IdempotentRequest,
     ) -> Result<CommandOutcome, Rejection> {
-        if let Some(cached) = self.idempotency_cache.find(request)? {
+        if let Some(cached) = self.idempotency_cache.find(&request)? {
             let reply = cached.reply.kind.clone();
             let at = cached.at;
             let reply = reply.ok_or_else(|| rejection::new(RejectionKind::CommandIncomplete))?;

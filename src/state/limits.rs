@@ -39,6 +39,12 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// seconds to retry. Uses a few MiB.
 pub const CACHED_RESPONSES_MAX: usize = 10_000;
 
+/// The response to one planned request, which is enough for a silence of 1,000 clusters.
+pub const CACHED_RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// The responses to all planned requests. They usually have a few hundred bytes each.
+pub const CACHED_RESPONSES_BYTES_MAX: usize = 16 << 20;
+
 /// Lifetime of a cached response: longer than clients retry.
 pub const CACHED_RESPONSE_AGE_MAX: Duration = Duration::from_hours(24);
 
@@ -297,7 +303,7 @@ pub const AGENT_PROBLEM_BYTES_MAX: usize = 512;
 pub const SELECTOR_BYTES_MAX: usize = 2048;
 
 /// Maintenance windows: the index of their selectors has one bit for each.
-pub const MAINTENANCE_WINDOWS_MAX: usize = 100;
+pub const PLANNED_SILENCES_MAX: usize = 100;
 
 /// Immediate silences of one cluster. A further one displaces a silence that a longer one makes redundant.
 pub const CLUSTER_SILENCES_MAX: usize = 20;

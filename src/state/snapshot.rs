@@ -474,6 +474,7 @@ fn cached_response_record(key: &Digest, response: &CachedResponse) -> AnswerReco
         key: key.to_vec().into(),
         question: response.request_digest.to_vec().into(),
         reply: Some(response.reply.clone()),
+        response: response.response.clone(),
         answered_us: response.at.as_micros(),
         token_digest: response.token_digest.map(|digest| digest.to_vec().into()),
     }
@@ -489,6 +490,7 @@ fn load_cached_responses(
             CachedResponse {
                 request_digest: read_digest("question", &record.question)?,
                 reply: record.reply.ok_or(StateLoadError::FieldDamaged("reply"))?,
+                response: record.response.to_vec().into(),
                 at: LogTime::from_micros(record.answered_us),
                 token_digest: record
                     .token_digest

@@ -180,13 +180,13 @@ impl<'a> Group<'a> {
             }),
             Silence::RegionMaintenance(region) => Kind::StartMaintenance(StartMaintenance {
                 if_version: String::new(),
-                window: Some(muster_log::Silence {
+                window: Some(muster_log::SilenceRecord {
                     name: region.to_owned(),
                     selector: format!("region={region}"),
                     start_us: log_time(now).as_micros(),
                     end_us,
                     reason: "upgrade".to_owned(),
-                    ..muster_log::Silence::default()
+                    ..muster_log::SilenceRecord::default()
                 }),
             }),
         };

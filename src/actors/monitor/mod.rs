@@ -149,7 +149,7 @@ impl Leadership {
 
         let members =
             self.members.due_report(&server.replica, &state, server.delays(), Instant::now());
-        let has_due_window = monitoring.maintenance().is_due(now);
+        let has_due_window = monitoring.planned_silences().is_due(now);
         // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {
             let clusters = self.schedule.take_due(&state, term, now);
@@ -180,7 +180,7 @@ impl Leadership {
 fn has_anything_to_monitor(state: &State) -> bool {
     !state.fleet().is_empty()
         || !state.receivers().is_empty()
-        || state.monitoring().maintenance().iter().next().is_some()
+        || state.monitoring().planned_silences().iter().next().is_some()
         || state.incidents().open().next().is_some()
         || state.quarantine().is_active()
 }

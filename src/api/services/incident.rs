@@ -31,6 +31,7 @@ use url::form_urlencoded;
 use super::fleet::event_message;
 use crate::doctor::alerts::{finding_kind, finding_names};
 use crate::middleware::admission::RequestAdmission;
+use crate::repetition;
 
 /// Incidents in one response: more than a person reads, and below the size limit of a message.
 const LISTED_MAX: u32 = 1000;
@@ -95,8 +96,11 @@ impl incident_server::Incident for IncidentService {
         &self,
         request: Request<AcknowledgeIncidentsRequest>,
     ) -> Result<Response<AcknowledgeIncidentsResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
+        let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
+        if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
+            return Ok(Response::new(response));
+        }
         let AcknowledgeIncidentsRequest { ids, note } = request.into_inner();
         if ids.is_empty() {
             return Err(required("AcknowledgeIncidentsRequest", "ids"));

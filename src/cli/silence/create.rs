@@ -1,7 +1,6 @@
 //! `muster silence create`.
 
 use clap::Args;
-use muster_base::secrets::entropy;
 use muster_proto::v1::{ClusterFilter, ListRequest, MaintenanceWindow, SetSilenceRequest};
 use prost_types::Timestamp;
 
@@ -149,7 +148,7 @@ impl Settings {
 }
 
 fn generated_name() -> String {
-    let name = format!("silence-{}", hex::encode(entropy::bytes::<3>()));
+    let name = muster_monitoring::silences::generated_name();
     output::write_stderr_line(&format!("the silence gets the name {name}"));
     name
 }

@@ -1,13 +1,15 @@
 //! `muster silence end` and `muster silence delete`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SilenceResult};
-use muster_views::silences::shown_name;
+use muster_views::silences::{by_author, shown_name};
 use serde_json::json;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::plan::plan_of;
-use super::{check_registered, compat, unknown_silence};
+use super::{check_registered, compat, fetch, is_from_older_server, scripts, unknown_silence};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::{effects, fleet_failure};
@@ -18,11 +20,12 @@ pub(crate) struct End {
     /// Name of the silence, or the ID of a silenced cluster.
     #[arg(required_unless_present_any = ["cluster", "name_flag"])]
     name: Option<String>,
-    #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with_all = ["name", "cluster"])]
+    #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with = "name")]
     name_flag: Option<String>,
-    /// End one silence that was started at once for each of these clusters: your own before somebody
-    /// else's, and a maintenance before any other. The command names the silences that remain.
-    #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "name")]
+    /// End the named silence only for these clusters, and succeed if it is already over. Without a
+    /// name, end all your silences that were started at once for them and have an end. If a cluster
+    /// has none of yours, somebody else's maintenance ends, after a question at a terminal.
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
     cluster: Vec<String>,
     /// Also delete the schedule, so that the silence does not start again.
     #[arg(long, conflicts_with = "cluster")]
@@ -67,15 +70,11 @@ async fn end_by_name(
     }
 
     let recurs = !result.current.is_empty();
-    let ended = result.previous.into_iter().next().unwrap_or_default();
+    let texts: BTreeSet<_> =
+        result.previous.iter().map(|it| ended_text(it, recurs, options)).collect();
+    let ended = result.previous.first().cloned().unwrap_or_default();
     options.remote.output.print(
-        || {
-            format!(
-                "{}\n{}",
-                ended_text(&ended, recurs, options),
-                options.effects_of_dry_run(&plan)
-            )
-        },
+        || texts.into_iter().chain([options.effects_of_dry_run(&plan)]).collect(),
         || {
             json!({
                 "name": shown_name(&ended),
@@ -100,7 +99,7 @@ fn ended_text(ended: &MaintenanceWindow, recurs: bool, options: &ChangeOptions) 
         ("ended", "would end", "")
     };
     let verb = if options.dry_run { planned } else { done };
-    format!("{verb} the silence {}{detail}", shown_name(ended))
+    format!("{verb} the silence {}{detail}\n", shown_name(ended))
 }
 
 async fn end_for_clusters(
@@ -108,20 +107,53 @@ async fn end_for_clusters(
     request: EndSilenceRequest,
     options: &ChangeOptions,
 ) -> Result<(), Failure> {
-    let plan = plan_of(&dry_run(server, &request).await?);
+    let preview = dry_run(server, &request).await?;
+    let plan = plan_of(&preview);
     if plan.clusters == 0 {
-        compat::check_nothing_planned(server, &request.clusters).await?;
+        if request.name.is_empty() {
+            scripts::check_nothing_planned(server, &request.clusters).await?;
+        }
         output::write_stderr_line("note: no silence was ended");
     }
     if options.dry_run {
+        name_ended("would end", &preview);
         return options.print("would change", &plan);
     }
 
+    if request.name.is_empty() {
+        let caller = fetch(server, "").await?.caller;
+        if let Some(other) =
+            preview.previous.iter().find(|it| !it.author.is_empty() && it.author != caller)
+        {
+            let ids = other.clusters.join(", ");
+            let name = shown_name(other);
+            let author = by_author(&other.author);
+            options.ask_or_warn(&format!(
+                "you have no silence of {ids} to end, so this ends the silence {name:?}{author}"
+            ))?;
+        }
+    }
     let action = format!("end a silence of {}", plan.text());
     let current = async { Ok((plan_of(&dry_run(server, &request).await?), ())) };
     let (plan, ()) = options.confirm(&action, plan, (), current).await?;
-    let done = plan_of(&send(server, request).await?);
-    options.print("changed", &Plan { effects: plan.effects, ..done })
+    let done = send(server, request).await?;
+    name_ended("ended", &done);
+    options.print("changed", &Plan { effects: plan.effects, ..plan_of(&done) })
+}
+
+fn name_ended(verb: &str, result: &SilenceResult) {
+    let ended = result.previous.iter().map(|it| (shown_name(it), by_author(&it.author)));
+    for (name, author) in ended.collect::<BTreeSet<_>>() {
+        output::write_stderr_line(&format!("{verb} the silence {name:?}{author}"));
+    }
+}
+
+async fn call(server: &Server, request: &EndSilenceRequest) -> Result<SilenceResult, Status> {
+    let response = server.call(server.fleet().end_silence(request.clone())).await;
+    if is_from_older_server(&response) {
+        return Box::pin(compat::end(server, request)).await;
+    }
+    response
 }
 
 async fn dry_run(server: &Server, request: &EndSilenceRequest) -> Result<SilenceResult, Failure> {
@@ -129,7 +161,7 @@ async fn dry_run(server: &Server, request: &EndSilenceRequest) -> Result<Silence
 }
 
 async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResult, Failure> {
-    let status = match Box::pin(compat::end(server, &request)).await {
+    let status = match call(server, &request).await {
         Ok(result) => return Ok(result),
         Err(status) => status,
     };
@@ -141,13 +173,13 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
             dry_run: true,
             ..<_>::default()
         };
-        let remaining = plan_of(&Box::pin(compat::end(server, &by_id)).await.unwrap_or_default())
-            .effects
-            .warnings;
+        let remaining = plan_of(&call(server, &by_id).await.unwrap_or_default()).effects.warnings;
         Err(remaining
             .into_iter()
             .fold(unknown_silence(server, &request.name).await, Failure::cause))
-    } else if status.code() == Code::InvalidArgument {
+    } else if status.message().contains("cannot be combined with IDs") {
+        Err(failure.hint("a name with --cluster needs a server of release 0.10.0 or later"))
+    } else if status.code() == Code::InvalidArgument && request.clusters.is_empty() {
         Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, add --delete"))
     } else {
         Err(failure)

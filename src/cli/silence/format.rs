@@ -11,7 +11,7 @@ use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use super::compat::{released_entries, released_json};
+use super::scripts::{released_entries, released_json};
 use crate::arguments::listing::{Listing, table_rows};
 use crate::cluster::json::time_json;
 use crate::format::changes::Settings;
@@ -63,12 +63,9 @@ impl Silences {
 
     /// Times are in the zone of the silence, or else in the `local` one.
     pub(super) fn description(&self, local: Zone) -> String {
+        let with_zone = self.entries.iter().find(|it| !it.time_zone.is_empty());
+        let zone = with_zone.and_then(|it| it.time_zone.parse().ok()).unwrap_or(local);
         let describe = |silence: &MaintenanceWindow| {
-            let zone = if silence.time_zone.is_empty() {
-                local
-            } else {
-                silence.time_zone.parse().unwrap_or(local)
-            };
             let state = if silence.waiting { "planned" } else { "running" };
             let mut lines =
                 vec![("name", shown_name(silence).to_owned()), ("state", state.to_owned())];
@@ -130,8 +127,7 @@ fn running_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String;
 
 fn planned_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 9] {
     let next = silence.next_start.as_ref();
-    let next =
-        next.map(|at| format!("{} ({})", silence.next_start_local, in_future(Some(at), now)));
+    let next = next.map(|at| format!("{} ({})", whole_seconds(Some(at)), in_future(Some(at), now)));
     [
         silence.name.clone(),
         clusters_text(silence),
@@ -149,25 +145,26 @@ fn maintenance_flag(silence: &MaintenanceWindow) -> String {
     if is_maintenance(silence) { "yes" } else { "no" }.to_owned()
 }
 
-fn clusters_text(window: &MaintenanceWindow) -> String {
-    match (window.clusters.as_slice(), window.selector.as_str()) {
+fn clusters_text(silence: &MaintenanceWindow) -> String {
+    match (silence.clusters.as_slice(), silence.selector.as_str()) {
         ([], "") => "all".to_owned(),
         ([], selector) => selector.to_owned(),
         (ids, _) => ids.join(", "),
     }
 }
 
-fn time_zone(window: &MaintenanceWindow) -> &str {
-    if window.time_zone.is_empty() { "UTC" } else { &window.time_zone }
+fn time_zone(silence: &MaintenanceWindow) -> &str {
+    if silence.time_zone.is_empty() { "UTC" } else { &silence.time_zone }
 }
 
-/// For a recurring window, this is the duration of a whole occurrence.
-fn duration_ms(window: &MaintenanceWindow) -> u64 {
-    match window.duration.and_then(|it| Duration::try_from(it).ok()) {
+/// For a recurring silence, this is the duration of a whole occurrence.
+fn duration_ms(silence: &MaintenanceWindow) -> u64 {
+    match silence.duration.and_then(|it| Duration::try_from(it).ok()) {
         Some(duration) => u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
-        None => {
-            milliseconds_between(&window.start.unwrap_or_default(), &window.end.unwrap_or_default())
-        }
+        None => milliseconds_between(
+            &silence.start.unwrap_or_default(),
+            &silence.end.unwrap_or_default(),
+        ),
     }
 }
 

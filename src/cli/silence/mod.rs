@@ -5,14 +5,18 @@ mod create;
 mod end;
 mod format;
 mod plan;
+mod scripts;
 mod selection;
 pub(crate) mod times;
 mod update;
 
 use clap::{Args, Subcommand};
-use muster_proto::v1::{ClusterFilter, ListRequest, ListSilencesResponse, SummaryRequest};
+use muster_proto::v1::{
+    ClusterFilter, ListRequest, ListSilencesRequest, ListSilencesResponse, SummaryRequest,
+};
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
+use tonic::{Code, Status};
 
 pub(crate) use self::create::Create;
 pub(crate) use self::end::End;
@@ -96,8 +100,16 @@ impl Describe {
 
 /// The silences with this name, or all if it is empty.
 async fn fetch(server: &Server, name: &str) -> Result<ListSilencesResponse, Failure> {
-    let response = Box::pin(compat::list(server, name)).await;
+    let request = ListSilencesRequest { name: name.to_owned() };
+    let mut response = server.call(server.fleet().list_silences(request)).await;
+    if is_from_older_server(&response) {
+        response = Box::pin(compat::list(server, name)).await;
+    }
     response.map_err(|status| fleet_failure(server, "cannot list the silences of", &status))
+}
+
+fn is_from_older_server<T>(response: &Result<T, Status>) -> bool {
+    response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented)
 }
 
 async fn fetch_listing(server: &Server, name: &str) -> Result<Silences, Failure> {

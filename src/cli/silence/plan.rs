@@ -2,10 +2,11 @@
 
 use muster_proto::v1::{EffectKind, SetSilenceRequest, SilenceResult};
 use muster_views::shell::quote;
+use muster_views::silences::by_author;
 
 use super::create::Settings;
 use super::format::settings;
-use super::{check_registered, compat};
+use super::{check_registered, compat, is_from_older_server, scripts};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::cluster::change::Plan;
@@ -19,8 +20,9 @@ impl Settings {
         server: &Server,
         request: SetSilenceRequest,
     ) -> Result<(), Failure> {
-        check_registered(server, &[request.clusters.as_slice(), &request.add_clusters].concat())
-            .await?;
+        // The server knows which deleted clusters an update may still list.
+        let new_ids = if request.update { &request.add_clusters } else { &request.clusters };
+        check_registered(server, new_ids).await?;
         let dry_run = SetSilenceRequest { dry_run: true, ..request.clone() };
         let preview = send(server, dry_run.clone()).await?;
         self.show_settings(&preview);
@@ -38,7 +40,7 @@ impl Settings {
                 if let Some(warning) = loss {
                     output::write_stderr_line(&format!("warning: {warning}"));
                 }
-                let is_broad = compat::needs_confirmation(&request, &preview);
+                let is_broad = scripts::needs_confirmation(&request, &preview);
                 (asks && is_broad).then(|| format!("This will silence {}", plan.text()))
             }
         };
@@ -54,7 +56,7 @@ impl Settings {
         } else {
             SilenceResult { effects: preview.effects, ..send(server, request).await? }
         };
-        compat::print_result(options, &done, self.times.chosen_zone().unwrap_or_default())
+        scripts::print_result(options, &done, self.times.zone())
     }
 
     fn show_settings(&self, preview: &SilenceResult) {
@@ -85,10 +87,7 @@ fn loss_question(request: &SetSilenceRequest, preview: &SilenceResult) -> Option
         Some(_) | None => (),
     }
 
-    let author = match preview.previous.first() {
-        Some(old) if !old.author.is_empty() => format!(" by {}", old.author),
-        Some(_) | None => String::new(),
-    };
+    let author = by_author(preview.previous.first().map_or("", |old| &old.author));
     Some(format!(
         "this removes silenced time from the silence {name:?}{author}. To keep both, create a silence with \
          another name: muster silence create OTHER-NAME ID… To add time instead: muster silence update {} --for +1h",
@@ -99,7 +98,9 @@ fn loss_question(request: &SetSilenceRequest, preview: &SilenceResult) -> Option
 async fn send(server: &Server, request: SetSilenceRequest) -> Result<SilenceResult, Failure> {
     let what =
         if request.update { "cannot change a silence at" } else { "cannot start a silence at" };
-    Box::pin(compat::set(server, request))
-        .await
-        .map_err(|status| fleet_failure(server, what, &status))
+    let mut response = server.call(server.fleet().set_silence(request.clone())).await;
+    if is_from_older_server(&response) {
+        response = Box::pin(compat::set(server, request)).await;
+    }
+    response.map_err(|status| fleet_failure(server, what, &status))
 }

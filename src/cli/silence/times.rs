@@ -101,7 +101,7 @@ impl Times {
     }
 
     /// The zone that the user has chosen, by its name or by a time on this machine's clock.
-    pub(super) fn chosen_zone(&self) -> Option<Zone> {
+    fn chosen_zone(&self) -> Option<Zone> {
         let is_local = self.at.or(self.until).is_some_and(TimeInput::is_local);
         if is_local { self.time_zone.or(self.machine_zone) } else { self.time_zone }
     }

@@ -2,12 +2,11 @@
 
 use clap::Args;
 use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest};
-use muster_views::silences::changed_entries;
-use muster_views::silences::message::{from_message, log_time, to_message};
+use muster_views::silences::message::{from_message, log_time, to_edit, to_message};
 use prost_types::Timestamp;
 
 use super::create::Settings;
-use super::{compat, fetch};
+use super::{fetch, scripts};
 use crate::arguments::list_edit::ClusterEdit;
 use crate::client::connect::Invocation;
 use crate::cluster::no_match;
@@ -36,11 +35,11 @@ impl Update {
         let named: Vec<_> =
             listed.silences.iter().map(from_message).filter(|it| it.shown_name() == name).collect();
         let given = self.request(None, now);
-        let Some(stored) = changed_entries(&given, &named, &listed.caller)
-            .first()
-            .map(|it| to_message(it, log_time(now)))
+        let meant = to_edit(&given).ok().and_then(|edit| edit.meant(&named, &listed.caller).ok());
+        let Some(stored) =
+            meant.unwrap_or_default().first().map(|it| to_message(it, log_time(now)))
         else {
-            compat::check_creation_by_update(&server, &given, &self.settings.options).await?;
+            scripts::check_creation_by_update(&server, &given, &self.settings.options).await?;
             return self.settings.create(&server, invocation).await;
         };
 

@@ -89,7 +89,7 @@ pub(crate) fn describe_maintenance(
 pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
     let mut parts: Vec<String> = Vec::new();
     match change.muted {
-        Some(true) => parts.push(describe_muting(change.muted_until(), &change.mute_reason, now)),
+        Some(true) => parts.push(describe_muted(change.muted_until(), &change.mute_reason, now)),
         Some(false) => parts.push("unmuted".to_owned()),
         None => (),
     }
@@ -122,7 +122,7 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
     sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
 }
 
-pub(crate) fn describe_muting(until: LogTime, reason: &str, now: LogTime) -> String {
+pub(crate) fn describe_muted(until: LogTime, reason: &str, now: LogTime) -> String {
     let duration = match (until - now).started_seconds() {
         0 => String::new(),
         seconds => format!(" for {}", format_seconds(seconds)),

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{AgentReport, Beat, ClusterAttributes, Label, ProbeResult, Rejection, Silence};
+use muster_log::{AgentReport, Beat, ClusterAttributes, Label, ProbeResult, Rejection};
 
+use super::silence::Silence;
 use crate::rejection::{self, invalid};
 use crate::time::LogTime;
 use crate::{limits, selector};
@@ -19,15 +20,15 @@ pub struct Attributes {
     pub labels: BTreeMap<String, String>,
     /// The expected time between two heartbeats in milliseconds; 0 = learned from the heartbeats.
     pub interval_ms: u64,
-    /// The immediate silences without their IDs. From feature level 9, the fields for the maintenance
-    /// and the muting only summarize the cluster's silences.
+    /// The immediate silences without their IDs. The fields `maintenance_*` and `mute*` summarize
+    /// all of the cluster's silences, so that a heartbeat need not search them.
     pub silences: Vec<Silence>,
     pub maintenance_since: LogTime,
     pub maintenance_until: LogTime,
     pub maintenance_name: String,
     pub maintenance_reason: String,
-    /// The names of the running and waiting windows that have the ID of the cluster.
-    pub maintenance_windows: BTreeSet<String>,
+    /// The names of the planned silences that have the ID of the cluster.
+    pub planned_silences: BTreeSet<String>,
     pub muted: bool,
     /// When the muting ends by itself.
     pub muted_until: LogTime,
@@ -60,12 +61,12 @@ impl Attributes {
             tier: Arc::from(record.tier.as_str()),
             labels: load_labels(&record.labels),
             interval_ms: record.interval_ms,
-            silences: record.silences.clone(),
+            silences: record.silences.iter().map(Silence::load).collect(),
             maintenance_since: record.maintenance_since(),
             maintenance_until: record.maintenance_until(),
             maintenance_name: record.maintenance_name.clone(),
             maintenance_reason: record.maintenance_reason.clone(),
-            maintenance_windows: record.maintenance_windows.iter().cloned().collect(),
+            planned_silences: record.maintenance_windows.iter().cloned().collect(),
             muted: record.muted,
             muted_until: record.muted_until(),
             mute_reason: record.mute_reason.clone(),
@@ -78,12 +79,12 @@ impl Attributes {
             tier: self.tier.as_ref().to_owned(),
             labels: label_records(&self.labels),
             interval_ms: self.interval_ms,
-            silences: self.silences.clone(),
+            silences: self.silences.iter().map(Silence::record).collect(),
             maintenance_since_us: self.maintenance_since.as_micros(),
             maintenance_until_us: self.maintenance_until.as_micros(),
             maintenance_name: self.maintenance_name.clone(),
             maintenance_reason: self.maintenance_reason.clone(),
-            maintenance_windows: self.maintenance_windows.iter().cloned().collect(),
+            maintenance_windows: self.planned_silences.iter().cloned().collect(),
             muted: self.muted,
             muted_until_us: self.muted_until.as_micros(),
             mute_reason: self.mute_reason.clone(),
@@ -162,9 +163,12 @@ pub(super) fn check_labels(labels: &[Label]) -> Result<(), Rejection> {
     Ok(())
 }
 
+pub(super) const INTERVAL_MS_MIN: u64 = 100;
+
 pub(super) fn check_interval(milliseconds: u64) -> Result<(), Rejection> {
     let most = limits::INTERVAL_SECONDS_MAX * 1000;
-    if milliseconds > most || (1..100).contains(&milliseconds) {
+    let is_given = milliseconds != 0;
+    if is_given && !(INTERVAL_MS_MIN..=most).contains(&milliseconds) {
         return Err(invalid("interval", "it must be at least 100 ms and at most 30 days"));
     }
     Ok(())

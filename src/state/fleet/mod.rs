@@ -6,6 +6,7 @@ mod cluster;
 mod deleted;
 pub mod health;
 pub(crate) mod secrets;
+pub mod silence;
 mod texts;
 pub mod tiers;
 

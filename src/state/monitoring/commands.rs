@@ -48,11 +48,11 @@ impl ReplicatedCommand for EvaluateFleet {
             state.monitor().report_members(&self.members, now);
         }
 
-        state.monitor().start_windows(&self.occurrences, now);
+        state.monitor().start_planned(&self.occurrences, now);
         for id in &self.clusters {
             state.monitor().update_if_changed(id, now);
         }
-        state.monitor().end_windows(now);
+        state.monitor().end_planned(now);
         state.monitor().end_immediate_silences(&self.clusters, now);
 
         state.evaluate_group();

@@ -40,7 +40,7 @@ use muster_log::{self as log, FleetEvent, GroupMemberState, MonitoringRecord};
 use self::evidence::absence::GRACE_DEFAULT;
 use self::muster_health::own_outages::Outages;
 use self::muster_health::own_timeline;
-use self::silences::windows::MaintenanceWindows;
+use self::silences::planned::PlannedSilences;
 use crate::earlier_levels::monitoring::level2::Level2Alerts;
 use crate::events::EventLog;
 use crate::fleet::Fleet;
@@ -59,7 +59,7 @@ pub struct Monitoring {
     pub(crate) outages: Outages,
     /// Shared, because the state is copied often.
     own_timeline: Option<Arc<Timeline>>,
-    pub(crate) maintenance: MaintenanceWindows,
+    pub(crate) planned_silences: PlannedSilences,
     pub(crate) members: Vec<GroupMemberState>,
     /// Ordered by region.
     pub(crate) disconnected_regions: Vec<log::Disruption>,
@@ -78,8 +78,8 @@ impl Monitoring {
         &self.outages
     }
 
-    pub fn maintenance(&self) -> &MaintenanceWindows {
-        &self.maintenance
+    pub fn planned_silences(&self) -> &PlannedSilences {
+        &self.planned_silences
     }
 
     /// The record also has the counters of the `events`.
@@ -89,7 +89,7 @@ impl Monitoring {
             available_until_us: self.outages.available_until().as_micros(),
             term: self.outages.term(),
             outages: self.outages.records(),
-            maintenance: self.maintenance.iter().map(|it| it.window.clone()).collect(),
+            maintenance: self.planned_silences.iter().map(|it| it.silence.record()).collect(),
             last_event: events.last(),
             longest_gap: self.outages.longest_gap_record(),
             own_timeline: self.own_timeline().map(own_timeline::to_record),
@@ -105,7 +105,7 @@ impl Monitoring {
         Ok(Monitoring {
             grace: Duration::from_millis(record.grace_ms),
             outages: Outages::load(&record),
-            maintenance: MaintenanceWindows::load(&record.maintenance)?,
+            planned_silences: PlannedSilences::load(&record.maintenance)?,
             level2: Level2Alerts::load(&record),
             own_timeline: record.own_timeline.map(own_timeline::load),
             members: record.members,

@@ -228,7 +228,7 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_at_its_end() {
             format!("250 maintenance m of {of} ended"),
         ];
         assert_eq!(maintenance_events(&replica), events);
-        assert!(replica.state.monitoring().maintenance().get("m").is_none());
+        assert!(replica.state.monitoring().planned_silences().get("m").is_none());
     }
 }
 
@@ -324,8 +324,10 @@ fn after_a_clock_reset_a_schedule_starts_again_and_a_date_stays() {
         replica.state.clone().with_clock_at(LogTime::from_micros(7_300_000_000)).unwrap();
     replica.now = 7300;
     evaluate(&mut replica, 2);
-    let windows = replica.state.monitoring().maintenance().iter().map(|it| &it.window);
-    let windows = windows.map(|it| (it.start_us / 1_000_000, it.end_us / 1_000_000, it.is_waiting));
+    let windows = replica.state.monitoring().planned_silences().iter().map(|it| &it.silence);
+    let windows = windows
+        .map(muster_state::fleet::silence::Silence::record)
+        .map(|it| (it.start_us / 1_000_000, it.end_us / 1_000_000, it.is_waiting));
     assert_eq!(windows.collect::<Vec<_>>(), [(90_000, 93_600, true), (7200, 10_800, false)]);
 }
 

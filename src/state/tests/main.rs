@@ -239,6 +239,7 @@ impl<'a> ScriptLine<'a> {
         Command {
             caller: Some(self.caller()),
             request_id: self.text("request"),
+            planned_request: None,
             context: self.context(),
             kind: Some(kind),
         }

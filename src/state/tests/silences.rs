@@ -24,7 +24,7 @@ fn openings(replica: &ScriptReplica) -> Vec<u64> {
 fn ends(state: &State) -> Vec<(String, u64)> {
     let fleet = state.fleet();
     let silences = state.evaluator().immediate_silences(fleet.get("a").unwrap(), state.time());
-    silences.iter().map(|it| (it.name.clone(), it.end().as_seconds())).collect()
+    silences.iter().map(|it| (it.name.clone(), it.record().end().as_seconds())).collect()
 }
 
 #[test]

@@ -1,51 +1,68 @@
-//! A stored silence as a message of the API, and back.
+//! Converts between silences and the messages of the API.
 
 use std::collections::BTreeSet;
 use std::iter::successors;
 use std::time::Duration;
 
-use muster_log::Silence;
-use muster_monitoring::recurrence::{Zone, next_start};
-use muster_proto::v1::MaintenanceWindow;
+use muster_log::SilenceRecord;
+use muster_monitoring::recurrence::{Zone, next_start, occurrence, start_after};
+use muster_monitoring::silences::{Edit, Ending, Length, SilencePlan};
+use muster_proto::v1::{
+    EndSilenceRequest, MaintenanceWindow, SetSilenceRequest, SilenceResult, set_silence_request,
+};
+use muster_replica::CallError;
+use muster_replica::status::required;
+use muster_state::fleet::silence::{Silence, Target};
+use muster_state::rejection::invalid;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, versions};
 use prost_types::Timestamp;
 use tonic::Status;
 
-use super::{is_maintenance, refusal};
+use super::is_maintenance;
 
 /// Starts in a response: enough to notice a schedule that means something else than intended.
 const NEXT_STARTS: usize = 3;
 
+/// Entries and IDs in a result.
+pub const RESULT_ITEMS_MAX: usize = 100;
+
 pub fn to_message(silence: &Silence, now: LogTime) -> MaintenanceWindow {
     let (start, end) = occurrence(silence, now);
+    let end = silence.end().map(|_| end);
+    let record = silence.record();
     let next = upcoming_start(silence, now);
     let local =
         |time: Option<LogTime>| time.and_then(|it| local_text(silence, it)).unwrap_or_default();
     MaintenanceWindow {
-        name: silence.name.clone(),
-        author: silence.author.clone(),
-        reason: silence.reason.clone(),
-        selector: silence.selector.clone(),
-        clusters: silence.clusters.clone(),
+        version: versions::of(&record),
+        name: record.name,
+        author: record.author,
+        reason: record.reason,
+        selector: record.selector,
+        clusters: record.clusters,
         start: start.to_proto(),
-        end: end.to_proto(),
-        end_local: local(end.known()),
-        schedule: silence.schedule.clone(),
-        time_zone: silence.time_zone.clone(),
-        duration: if silence.recurs() { silence.duration().try_into().ok() } else { None },
-        maintenance: Some(silence.is_maintenance()),
-        immediate: silence.is_immediate,
-        waiting: silence.is_waiting,
-        version: versions::of(silence),
+        end: end.and_then(LogTime::to_proto),
+        end_local: local(end),
+        schedule: record.schedule,
+        time_zone: record.time_zone,
+        duration: silence.schedule().and_then(|it| it.duration.try_into().ok()),
+        maintenance: Some(silence.is_maintenance),
+        immediate: record.is_immediate,
+        waiting: record.is_waiting,
         next_start: next.and_then(LogTime::to_proto),
         next_start_local: local(next),
     }
 }
 
 pub fn from_message(message: &MaintenanceWindow) -> Silence {
+    Silence::load(&to_record(message))
+}
+
+/// Keeps fields that contradict each other, so that the state can reject them.
+pub fn to_record(message: &MaintenanceWindow) -> SilenceRecord {
     let duration = message.duration.and_then(|it| Duration::try_from(it).ok());
-    Silence {
+    SilenceRecord {
         name: message.name.clone(),
         author: message.author.clone(),
         reason: message.reason.clone(),
@@ -62,6 +79,67 @@ pub fn from_message(message: &MaintenanceWindow) -> Silence {
     }
 }
 
+pub fn to_edit(request: &SetSilenceRequest) -> Result<Edit, Status> {
+    use set_silence_request::Length as Given;
+    let request = request.clone();
+    let target = match (request.selector, request.clusters.is_empty()) {
+        (Some(_), false) => return Err(refusal("selector", "it cannot be combined with IDs")),
+        (Some(selector), true) => Some(Target::Selector(selector)),
+        (None, false) => Some(Target::Clusters(request.clusters)),
+        (None, true) if request.update => None,
+        (None, true) => return Err(required("SetSilenceRequest", "selector or clusters")),
+    };
+    let negative = |_| refusal("duration", "it must not be negative");
+    let length = match request.length {
+        Some(Given::End(end)) => Length::Until(log_time(end)),
+        Some(Given::Duration(it)) => Length::For(it.try_into().map_err(negative)?),
+        Some(Given::Extension(it)) => Length::LongerBy(it.try_into().map_err(negative)?),
+        None if request.update => Length::Unchanged,
+        None => return Err(required("SetSilenceRequest", "end or duration")),
+    };
+    Ok(Edit {
+        name: request.name,
+        is_update: request.update,
+        version: (!request.if_version.is_empty()).then_some(request.if_version),
+        target,
+        added: request.add_clusters,
+        removed: request.remove_clusters,
+        start: request.start.map(log_time),
+        length,
+        cron: request.schedule.as_deref().map(plain_schedule),
+        time_zone: request.time_zone,
+        reason: request.reason,
+        is_maintenance: request.maintenance,
+    })
+}
+
+pub fn to_ending(request: &EndSilenceRequest) -> Ending {
+    Ending {
+        name: request.name.clone(),
+        clusters: request.clusters.iter().cloned().collect(),
+        version: (!request.if_version.is_empty()).then(|| request.if_version.clone()),
+        deletes_schedule: request.delete_schedule,
+    }
+}
+
+/// The result for the clusters with these IDs, without the effects.
+pub fn to_result(plan: &SilencePlan, ids: &BTreeSet<&str>, now: LogTime) -> SilenceResult {
+    let to_message = |silence| to_message(silence, now);
+    SilenceResult {
+        previous: plan.previous.iter().take(RESULT_ITEMS_MAX).map(to_message).collect(),
+        current: plan.stored().take(RESULT_ITEMS_MAX).map(to_message).collect(),
+        clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX),
+        ids: ids.iter().take(RESULT_ITEMS_MAX).map(|id| (*id).to_owned()).collect(),
+        removes_time: plan.removes_time,
+        next_starts_local: plan.stored().flat_map(|it| next_starts(it, now)).collect(),
+        effects: None,
+    }
+}
+
+fn refusal(field: &str, problem: &'static str) -> Status {
+    CallError::Rejected(invalid(field, problem)).into()
+}
+
 /// A time before 1970 becomes the start of that year.
 pub fn log_time(time: Timestamp) -> LogTime {
     let seconds = u64::try_from(time.seconds).unwrap_or(0);
@@ -69,44 +147,27 @@ pub fn log_time(time: Timestamp) -> LogTime {
     LogTime::from_micros(seconds.saturating_mul(1_000_000).saturating_add(micros))
 }
 
-pub(super) fn sorted(ids: &[String]) -> Vec<String> {
+fn sorted(ids: &[String]) -> Vec<String> {
     BTreeSet::from_iter(ids).into_iter().cloned().collect()
 }
 
-pub(super) fn plain_schedule(schedule: &str) -> String {
+fn plain_schedule(schedule: &str) -> String {
     schedule.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The name as the time zone database spells it. An empty one stays empty.
-pub fn zone_name(name: &str) -> Result<String, Status> {
-    let zone: Zone = name.parse().map_err(|problem| refusal("time zone", problem))?;
-    Ok(if name.is_empty() { "" } else { zone.name() }.to_owned())
-}
-
-/// The start and the end of the running occurrence, or else of the next one.
-pub(super) fn occurrence(silence: &Silence, now: LogTime) -> (LogTime, LogTime) {
-    if silence.is_waiting
-        && silence.end() <= now
-        && let Some(next) = next_start(silence, now)
-    {
-        return (next, next + silence.duration());
-    }
-    (silence.start(), silence.end())
-}
-
 fn upcoming_start(silence: &Silence, now: LogTime) -> Option<LogTime> {
-    let is_stored = silence.is_waiting && silence.end() > now;
+    let is_stored = silence.is_waiting() && silence.lasts_until() > now;
     if is_stored { Some(silence.start()) } else { next_start(silence, now) }
 }
 
 /// The upcoming starts in RFC 3339, with the offset of the silence's time zone.
 pub fn next_starts(silence: &Silence, now: LogTime) -> Vec<String> {
     let starts = successors(upcoming_start(silence, now), |last| {
-        next_start(&Silence { start_us: last.as_micros(), ..silence.clone() }, now)
+        start_after(silence.schedule()?, silence.time_zone(), *last, now)
     });
     starts.take(NEXT_STARTS).filter_map(|start| local_text(silence, start)).collect()
 }
 
 fn local_text(silence: &Silence, time: LogTime) -> Option<String> {
-    silence.time_zone.parse::<Zone>().unwrap_or_default().format(time.as_micros())
+    silence.time_zone().parse::<Zone>().unwrap_or_default().format(time.as_micros())
 }

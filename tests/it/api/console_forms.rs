@@ -6,18 +6,18 @@ use super::json_client::{Response, Server};
 use crate::support::auth::{ROOT_TOKEN, activate_auth, create_robot_token, set_roles};
 use crate::support::webhook_server::WebhookServer;
 
-pub(super) struct Visitor<'a> {
+pub(crate) struct Visitor<'a> {
     server: &'a Server,
     cookie: String,
     form_token: String,
 }
 
-pub(super) fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
+pub(crate) fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
     text.split_once(start).unwrap().1.split_once(end).unwrap().0
 }
 
 impl<'a> Visitor<'a> {
-    pub(super) fn sign_in(server: &'a Server, token: &str) -> Visitor<'a> {
+    pub(crate) fn sign_in(server: &'a Server, token: &str) -> Visitor<'a> {
         let mut visitor = Visitor { server, cookie: String::new(), form_token: String::new() };
         let mut page = server.send("GET /console/sign-in", &[], "");
         visitor.remember(&page.head.clone(), &page.text(200));
@@ -33,13 +33,24 @@ impl<'a> Visitor<'a> {
         between(page, r#"name="form-token" value=""#, '"').clone_into(&mut self.form_token);
     }
 
-    pub(super) fn get(&self, path: &str) -> Response {
+    pub(crate) fn get(&self, path: &str) -> Response {
         self.server.send(&format!("GET /console{path}"), &[&format!("cookie: {}", self.cookie)], "")
     }
 
-    pub(super) fn post(&self, path: &str, form: &str) -> Response {
+    pub(crate) fn post(&self, path: &str, form: &str) -> Response {
         let (start, cookie) = (format!("POST /console{path}"), format!("cookie: {}", self.cookie));
         self.server.send(&start, &[&cookie], &format!("form-token={}&{form}", self.form_token))
+    }
+
+    /// Sends a form, and confirms its plan if the console shows one.
+    pub(crate) fn submit(&self, path: &str, form: &str) {
+        let mut response = self.post(path, form);
+        if response.status == 200 {
+            let page = response.text(200);
+            let plan = between(&page, r#"name="confirmed" value=""#, '"');
+            response = self.post(path, &format!("{form}&confirmed={plan}"));
+        }
+        response.text(303);
     }
 }
 
@@ -67,7 +78,7 @@ async fn forms_change_only_what_the_user_meant() {
     for (path, form, status, text) in [
         ("/cluster/edit?id=a", "labels=a%3D1%0Aa%3D2", 400, "a=2 repeats a key"),
         ("/cluster/edit?id=a", &large, 413, "at most 64 KiB"),
-        ("/cluster/mute?id=a", "seconds=soon", 400, "Choose a duration"),
+        ("/cluster/mute?id=a", "name=m&seconds=soon", 400, "Choose a duration"),
         (
             "/maintenance/start",
             "name=m&seconds=3600&selector=%2C",
@@ -84,8 +95,9 @@ async fn forms_change_only_what_the_user_meant() {
         assert_eq!(cluster()[field], edited[field]);
     }
 
-    let page =
-        Visitor::sign_in(&server, &viewer).post("/cluster/mute?id=a", "seconds=3600").text(403);
+    let page = Visitor::sign_in(&server, &viewer)
+        .post("/cluster/mute?id=a", "name=m&seconds=3600")
+        .text(403);
     assert!(page.contains("You need the role onCall."), "{page}");
     let page = Visitor::sign_in(&server, &viewer)
         .post("/access/roles", "principal=user:a&roles=debugger")

@@ -8,23 +8,23 @@ use serde_json::Value;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::{ports, wait};
 
-pub(super) const JSON: &str = "content-type: application/json";
+pub(crate) const JSON: &str = "content-type: application/json";
 
 /// One replica with a login port.
-pub(super) struct Server {
-    pub(super) replicas: Replicas,
-    pub(super) port: u16,
+pub(crate) struct Server {
+    pub(crate) replicas: Replicas,
+    pub(crate) port: u16,
 }
 
 #[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
-    pub(super) head: String,
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) head: String,
     body: BufReader<TcpStream>,
 }
 
 impl Server {
-    pub(super) fn start(flags: &[&str]) -> Server {
+    pub(crate) fn start(flags: &[&str]) -> Server {
         let port = ports::free();
         let mut setup = Setup::with_flags(flags);
         setup.flags.push(format!("--login-listen=127.0.0.1:{port}"));
@@ -32,7 +32,7 @@ impl Server {
     }
 
     /// `start` is the method and the path. The response of HTTP/1.0 ends with the connection.
-    pub(super) fn send(&self, start: &str, headers: &[&str], body: &str) -> Response {
+    pub(crate) fn send(&self, start: &str, headers: &[&str], body: &str) -> Response {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
         let length = format!("content-length: {}", body.len());
@@ -52,20 +52,20 @@ impl Server {
         Response { status: head.split(' ').nth(1).unwrap().parse().unwrap(), head, body }
     }
 
-    pub(super) fn call(&self, rpc: &str, token: &str, body: &str) -> Response {
+    pub(crate) fn call(&self, rpc: &str, token: &str, body: &str) -> Response {
         let authorization = format!("authorization: Bearer {token}");
         self.send(&format!("POST /api/{rpc}"), &[JSON, &authorization], body)
     }
 
     #[track_caller]
-    pub(super) fn ok(&self, rpc: &str, token: &str, body: &str) -> Value {
+    pub(crate) fn ok(&self, rpc: &str, token: &str, body: &str) -> Value {
         self.call(rpc, token, body).json(200)
     }
 }
 
 impl Response {
     #[track_caller]
-    pub(super) fn text(&mut self, status: u16) -> String {
+    pub(crate) fn text(&mut self, status: u16) -> String {
         let mut bytes = Vec::new();
         drop(self.body.read_to_end(&mut bytes));
         let text = String::from_utf8(bytes).unwrap();
@@ -74,7 +74,7 @@ impl Response {
     }
 
     #[track_caller]
-    pub(super) fn json(mut self, status: u16) -> Value {
+    pub(crate) fn json(mut self, status: u16) -> Value {
         let text = self.text(status);
         assert!(self.head.contains(JSON), "{}", self.head);
         serde_json::from_str(&text).unwrap()
@@ -82,14 +82,14 @@ impl Response {
 
     /// Returns the message.
     #[track_caller]
-    pub(super) fn fails(self, status: u16, reason: &str) -> String {
+    pub(crate) fn fails(self, status: u16, reason: &str) -> String {
         let error = self.json(status);
         assert_eq!(error["reason"], reason, "{error}");
         error["message"].as_str().unwrap().to_owned()
     }
 
     /// Reads a stream up to the first event with this text, and returns that event.
-    pub(super) fn event_with(&mut self, text: &str) -> String {
+    pub(crate) fn event_with(&mut self, text: &str) -> String {
         let mut event = String::new();
         while !(event.ends_with("\n\n") && event.contains(text)) {
             if event.ends_with("\n\n") {

@@ -4,13 +4,14 @@ mod admin;
 #[cfg(target_os = "linux")]
 mod blocked_api;
 mod connections;
-mod console_forms;
+pub(crate) mod console_forms;
 mod invalid_input;
 mod json;
-mod json_client;
+pub(crate) mod json_client;
 mod metric_labels;
 mod rate_limits;
 mod receiver_credentials;
+mod repeated_requests;
 mod request_limits;
 mod runbooks;
 mod shared_port;

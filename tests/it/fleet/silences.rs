@@ -6,13 +6,14 @@ use prost_types::Timestamp;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::api::console_forms::{Visitor, between};
+use crate::api::json_client::{JSON, Server};
 use crate::support::auth::{
-    ROOT_TOKEN, create_robot_token, root_cli, set_roles, start_with_auth, use_token,
+    ROOT_TOKEN, activate_auth, create_robot_token, root_cli, set_roles, use_token,
 };
 use crate::support::cli::{Cli, CommandOutput};
-use crate::support::replicas::Replicas;
 use crate::support::terminal::{at_terminal, unattended};
 
 const CLUSTERS: [&str; 3] = ["a", "b", "c"];
@@ -24,6 +25,7 @@ struct Operator {
     /// Hours ahead of UTC in January.
     offset: i64,
     cli: Cli,
+    token: String,
 }
 
 impl Operator {
@@ -46,12 +48,36 @@ impl Operator {
     fn names(&self) -> String {
         self.run("silence list -o name").out
     }
+
+    fn call_twice(&self, server: &Server, id: u32, method: &str, request: &Value) {
+        let headers = [
+            JSON,
+            &format!("authorization: Bearer {}", self.token),
+            &format!("muster-request-id: {id}"),
+        ];
+        let start = format!("POST /api/muster.v1.Fleet/{method}");
+        let send = || server.send(&start, &headers, &request.to_string()).json(200);
+        assert_eq!(send(), send());
+    }
+
+    /// Returns the name that the form proposes.
+    fn press_silence_button(&self, server: &Server, id: &str) -> String {
+        let visitor = Visitor::sign_in(server, &self.token);
+        let path = format!("/cluster/mute?id={id}");
+        let page = visitor.get(&path).text(200);
+        let name = between(between(&page, r#"name="name""#, '>'), r#"value=""#, '"');
+        visitor.submit(&path, &format!("name={name}&seconds=7200&maintenance=no"));
+        name.to_owned()
+    }
 }
 
-async fn start() -> (Replicas, [Operator; 2]) {
-    let replicas = start_with_auth(1).await;
+async fn start() -> (Server, [Operator; 2]) {
+    let server = Server::start(&[]);
+    let replicas = &server.replicas;
     let client = replicas.client(0);
-    let root = root_cli(&replicas, 0);
+    client.wait_newest_level().await;
+    activate_auth(&client).await;
+    let root = root_cli(replicas, 0);
     for id in CLUSTERS {
         root.ok(&["license", "add-cluster", "--id", id, "--address", "grpc://127.0.0.1:1"]);
     }
@@ -60,13 +86,14 @@ async fn start() -> (Replicas, [Operator; 2]) {
         let name = format!("robot:{robot}");
         set_roles(&client, ROOT_TOKEN, &name, &["onCall"]).await.unwrap();
         let mut cli = Cli::connected(&replicas.pachd_address(0));
-        use_token(&cli, &create_robot_token(&client, robot, 0).await);
+        let token = create_robot_token(&client, robot, 0).await;
+        use_token(&cli, &token);
         cli.set_variable("TZ", zone);
-        Operator { name, zone, offset, cli }
+        Operator { name, zone, offset, cli, token }
     };
     let operators =
         [operator("berlin", "Europe/Berlin", 1).await, operator("tokyo", "Asia/Tokyo", 9).await];
-    (replicas, operators)
+    (server, operators)
 }
 
 fn seconds(time: &Value) -> i64 {
@@ -169,14 +196,36 @@ fn random_command(random: &mut StdRng, operator: &Operator, list: &mut PlainList
 
 #[tokio::test]
 async fn random_commands_agree_with_a_plain_list_of_silences() {
-    let (_replicas, operators) = start().await;
+    let (server, operators) = start().await;
     let mut random = StdRng::seed_from_u64(1);
     let mut list = PlainList::new();
-    for _ in 0..60 {
+    for step in 0..60 {
         let operator = operators.choose(&mut random).unwrap();
         let command = random_command(&mut random, operator, &mut list);
         println!("{}: {command}", operator.name);
-        operator.json(&format!("silence {command} --yes"));
+        let is_running = |name: &str| list[name].start.is_none();
+        match (step % 3, command.split(' ').collect::<Vec<_>>().as_slice()) {
+            (0, ["end", name]) => Visitor::sign_in(&server, &operator.token)
+                .submit(&format!("/maintenance/end?name={name}"), ""),
+            (0, ["update", name, "--for", "+2h"]) if is_running(name) => {
+                Visitor::sign_in(&server, &operator.token)
+                    .submit(&format!("/maintenance/extend?name={name}"), "seconds=7200")
+            }
+            (1, ["end", name]) => {
+                operator.call_twice(&server, step, "EndSilence", &json!({"name": name}))
+            }
+            (1, ["update", name, "--for", "+2h"]) => {
+                let request = json!({"name": name, "update": true, "extension": "7200s"});
+                operator.call_twice(&server, step, "SetSilence", &request);
+            }
+            _ => drop(operator.json(&format!("silence {command} --yes"))),
+        }
+        if step % 10 == 0 {
+            let id = CLUSTERS.choose(&mut random).unwrap();
+            let name = operator.press_silence_button(&server, id);
+            assert_eq!(operator.silences().len(), list.len() + 1);
+            operator.run(&format!("silence end {name} --cluster {id}"));
+        }
         assert_eq!(listed(operator), list);
 
         for cluster in operator.json("cluster list")["clusters"].as_array().unwrap() {
@@ -200,9 +249,10 @@ async fn random_commands_agree_with_a_plain_list_of_silences() {
 
 #[tokio::test]
 async fn ending_by_cluster_spares_a_colleague_and_names_what_remains() {
-    let (_replicas, [person, script]) = start().await;
+    let (_server, [person, script]) = start().await;
     person.run("cluster update a --mute");
     script.run("silence create deployment a --for 10m");
+    script.run("silence create retry a --for 10m");
     person.run("silence create migration a --for 8h");
 
     let ended = script.run("silence end --cluster a");
@@ -213,13 +263,13 @@ async fn ending_by_cluster_spares_a_colleague_and_names_what_remains() {
 
     person.run("silence end migration");
     assert_eq!(script.json("silence end --cluster a")["clusters"], 0);
-    assert_eq!(person.json("silence end --cluster a")["clusters"], 1);
-    assert_eq!(person.names(), "");
+    assert_eq!(person.json("silence end --cluster a")["clusters"], 0);
+    assert_eq!(person.names(), "a\n");
 }
 
 #[tokio::test]
 async fn more_time_prolongs_the_current_occurrence() {
-    let (_replicas, [operator, _]) = start().await;
+    let (_server, [operator, _]) = start().await;
     let now = seconds(&operator.json("cluster list")["time"]);
     let start = (now - 100 * 60) / 60 * 60;
     let schedule = format!("{}_{}_*_*_*", start / 60 % 60, start / HOUR % 24);
@@ -237,11 +287,16 @@ async fn more_time_prolongs_the_current_occurrence() {
     assert_eq!(update("--for 3h"), (5 * HOUR, 3 * HOUR));
     let (end, duration) = update("--for 1h");
     assert!(start + end >= now + HOUR && duration == HOUR, "{end} {duration}");
+
+    assert_eq!(update("--for 50m").1, 50 * 60);
+    operator.run("silence end nightly");
+    update("--for 6h");
+    assert_eq!(operator.silences()[0]["running"], false);
 }
 
 #[tokio::test]
 async fn a_terminal_asks_only_if_silenced_time_is_removed() {
-    let (_replicas, [first, second]) = start().await;
+    let (_server, [first, second]) = start().await;
     first.run("silence create a --for 6h");
     first.run("silence create move b c --at 2099-01-31T22:00 --for 4h --yes");
     first.run("cluster update c --mute");
@@ -264,7 +319,7 @@ async fn a_terminal_asks_only_if_silenced_time_is_removed() {
 
 #[tokio::test]
 async fn of_two_silences_that_go_by_one_id_the_own_one_is_meant() {
-    let (replicas, [first, second]) = start().await;
+    let (server, [first, second]) = start().await;
     first.run("silence create a --at 2099-01-31T22:00 --for 4h --maintenance=false");
     let planned = first.silences();
     second.run("cluster update a --mute --for 2h");
@@ -272,6 +327,21 @@ async fn of_two_silences_that_go_by_one_id_the_own_one_is_meant() {
     second.run("silence end a");
     assert_eq!(first.silences(), planned);
 
-    let root = root_cli(&replicas, 0);
+    let root = root_cli(&server.replicas, 0);
     assert!(root.ok_with(&["apply", "-f", "-"], &root.ok(&["export"])).contains("No changes"));
+}
+
+#[tokio::test]
+async fn a_script_ends_only_its_silence_of_one_cluster() {
+    let (_server, [person, script]) = start().await;
+    person.run("silence create migration a --for 8h");
+    script.run("silence create deployment a b --for 10m --yes");
+
+    assert_eq!(script.json("silence end deployment --cluster a")["clusters"], 1);
+    assert_eq!(script.json("silence end deployment --cluster a")["clusters"], 0);
+    assert_eq!(listed(&script)["deployment"].clusters, BTreeSet::from(["b".to_owned()]));
+
+    let shown = at_terminal(&script.cli, "silence end --cluster a", || "n");
+    assert!(shown.contains("robot:berlin"), "{shown}");
+    assert_eq!(script.names(), "deployment\nmigration\n");
 }

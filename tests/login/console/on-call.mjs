@@ -63,7 +63,7 @@ export function onCallScenarios(site, pictures) {
       assert.equal(await page.getByLabel('Duration').inputValue(), '7200');
       await fill(page, { reason: 'the secret is being replaced' });
       await inspect(page, '4 silence');
-      while (await button(page, 'Silence the cluster').count()) await follow(page, button(page, 'Silence the cluster'));
+      while (await button(page, 'Create the silence').count()) await follow(page, button(page, 'Create the silence'));
       await until('the end of the incident', async () => !await site.incident('paged'));
 
       await page.goto(`${site.url}/runbooks/a-cluster-is-down`);

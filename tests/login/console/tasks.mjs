@@ -79,7 +79,7 @@ export function taskScenarios(site) {
 
       await page.goto(`${site.url}/cluster/mute?id=contested`);
       await page.context().clearCookies();
-      await send('Silence the cluster');
+      await send('Create the silence');
       assert.match(await page.locator('main').innerText(), /Nothing was changed: your session had ended/);
     }),
 

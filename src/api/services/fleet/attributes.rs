@@ -137,15 +137,15 @@ pub(crate) fn rehearse(
 
     let ends_maintenance =
         command.maintenance_until_us.is_some_and(|until| until <= now.as_micros());
-    let has_only_windows = |attributes: &Attributes| {
-        attributes.maintenance_until <= now && !attributes.maintenance_windows.is_empty()
+    let has_only_planned = |attributes: &Attributes| {
+        attributes.maintenance_until <= now && !attributes.planned_silences.is_empty()
     };
     let mut ids = Vec::new();
     for (id, cluster) in run.search.scan(query.candidates(state)) {
         if !query.selects_for_change(id, cluster, now) {
             continue;
         }
-        if ends_maintenance && cluster.attributes.as_deref().is_some_and(has_only_windows) {
+        if ends_maintenance && cluster.attributes.as_deref().is_some_and(has_only_planned) {
             return Err(Status::invalid_argument(format!(
                 "the cluster with {} has only a planned maintenance, which must be ended by its \
                  name, nothing was changed",
@@ -210,8 +210,9 @@ impl Change {
     ) -> Result<(), Status> {
         let mut changed = 0;
         for ids in self.entries() {
-            // Repeating the entries after the first changes nothing.
-            let call = if changed == 0 { call.clone() } else { call.without_request_id() };
+            // The request counts as executed only with its last entry.
+            let is_last = changed + ids.len() == self.ids.len();
+            let call = if is_last { call.clone() } else { call.without_request_id() };
             let executed = server.monitor.send(call, self.for_clusters(ids)).await;
             executed.map_err(|error| partial_failure(error.into(), changed, self.ids.len()))?;
             changed += ids.len();

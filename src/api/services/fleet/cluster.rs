@@ -50,10 +50,12 @@ pub(crate) fn fleet_cluster(
     let attributes = cluster.attributes.as_deref();
     let by_attributes =
         attributes.map(|it| (it.maintenance_until, &it.maintenance_name, &it.maintenance_reason));
-    let windows =
-        monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting && it.is_maintenance());
-    let by_windows = windows.map(|it| (it.end(), &it.name, &it.reason));
-    let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
+    let planned = monitoring
+        .planned_silences()
+        .naming(cluster)
+        .filter(|it| !it.is_waiting() && it.is_maintenance);
+    let by_planned = planned.map(|it| (it.lasts_until(), &it.name, &it.reason));
+    let maintained = by_planned.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
     let liveness = evaluator.liveness(cluster, now);
     FleetCluster {
@@ -182,10 +184,11 @@ pub(super) fn describe(
         HeartbeatRecord { time: time.to_proto(), result: result_message(result).into() }
     });
     let events = search.scan(state.events().of_cluster(id).rev());
-    let windows = monitoring.maintenance().iter();
-    let running = windows.filter(|parsed| !parsed.window.is_waiting && parsed.selects(id, cluster));
+    let planned = monitoring.planned_silences().iter();
+    let running =
+        planned.filter(|parsed| !parsed.silence.is_waiting() && parsed.selects(id, cluster));
     Ok(DescribeResponse {
-        maintenance: running.map(|parsed| to_message(&parsed.window, now)).collect(),
+        maintenance: running.map(|parsed| to_message(&parsed.silence, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         outage_severity: severity_name(loss_severity(cluster.tier())).to_owned(),
         outage_receivers: coverage::receivers_of(state, id, cluster),

@@ -34,6 +34,7 @@ pub(crate) use self::events::event_message;
 pub(crate) use self::query::Query;
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
+use crate::repetition;
 use crate::stream::{ResponseStream, StreamAdmission};
 
 #[derive(Clone)]
@@ -122,11 +123,14 @@ impl fleet_server::Fleet for FleetService {
         &self,
         request: Request<SetAttributesRequest>,
     ) -> Result<Response<SetAttributesResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
+        let (_permit, mut call) = self.admission.admit(&request)?;
         let request = request.into_inner();
         let state =
             self.admission.current_state_under(&call, attributes::access_rule(&request)).await?;
         require_monitoring(&state)?;
+        if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+            return Ok(Response::new(response));
+        }
 
         let is_dry_run = request.dry_run;
         let rehearse = move |run: &mut DryRun<'_>| {
@@ -144,7 +148,7 @@ impl fleet_server::Fleet for FleetService {
         if is_dry_run {
             call.origin.set_plain_read();
         } else {
-            change.apply(self.server, &call).await?;
+            change.apply(self.server, &repetition::with_response(call, &response)).await?;
         }
         Ok(Response::new(response))
     }
@@ -170,45 +174,29 @@ impl fleet_server::Fleet for FleetService {
         &self,
         request: Request<SetSilenceRequest>,
     ) -> Result<Response<SilenceResult>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
-        let request = request.into_inner();
-        let change =
-            self.change_silence(call, request.dry_run, move |run| silences::set(run, &request));
-        Ok(Response::new(Box::pin(change).await?))
+        Box::pin(self.change_silence(request.get_ref().dry_run, request, silences::set)).await
     }
 
     async fn end_silence(
         &self,
         request: Request<EndSilenceRequest>,
     ) -> Result<Response<SilenceResult>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
-        let request = request.into_inner();
-        let change =
-            self.change_silence(call, request.dry_run, move |run| silences::end(run, &request));
-        Ok(Response::new(Box::pin(change).await?))
+        Box::pin(self.change_silence(request.get_ref().dry_run, request, silences::end)).await
     }
 
     async fn start_maintenance(
         &self,
         request: Request<StartMaintenanceRequest>,
     ) -> Result<Response<StartMaintenanceResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
-        let request = request.into_inner();
-        let change = self.change_silence(call, request.dry_run, move |run| {
-            silences::compat::start(run, &request)
-        });
-        Ok(Response::new(Box::pin(change).await?))
+        Box::pin(self.change_silence(request.get_ref().dry_run, request, silences::whole::start))
+            .await
     }
 
     async fn end_maintenance(
         &self,
         request: Request<EndMaintenanceRequest>,
     ) -> Result<Response<EndMaintenanceResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
-        let request = request.into_inner();
-        let change =
-            self.change_silence(call, false, move |run| silences::compat::end(run, request));
-        Ok(Response::new(Box::pin(change).await?))
+        Box::pin(self.change_silence(false, request, silences::whole::end)).await
     }
 
     async fn declare_outage(

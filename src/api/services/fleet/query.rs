@@ -25,7 +25,7 @@ use tonic::Status;
 use super::attributes::milliseconds;
 use super::cluster::{fleet_cluster, state_message};
 use super::liveness::{self, evaluated_liveness, list_part};
-use super::silences::compat::single_cluster_messages;
+use super::silences::stored::single_cluster_messages;
 use crate::search::Search;
 
 /// Maximum and default page size.
@@ -397,7 +397,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let fleet = state.fleet();
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
-    let windows = monitoring.maintenance().iter();
+    let windows = monitoring.planned_silences().iter();
     let in_maintenance: u64 = search
         .scan(fleet.iter())
         .filter(|(id, cluster)| !cluster.is_own_registration(id))
@@ -427,7 +427,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         disruptions: disruptions
             .map(|it| Disruption { region: it.subject.clone(), since: it.opened().to_proto() })
             .collect(),
-        maintenance: windows.map(|it| to_message(&it.window, now)).collect(),
+        maintenance: windows.map(|it| to_message(&it.silence, now)).collect(),
         cluster_maintenance: match in_maintenance {
             0 => Vec::new(),
             _ => single_cluster_messages(search, state, now),

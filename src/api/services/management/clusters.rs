@@ -17,6 +17,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
+use crate::repetition;
 use crate::services::fleet::Query;
 
 /// IDs in a sample.
@@ -129,10 +130,13 @@ pub(super) fn license_delivery(
 
 pub(super) async fn rotate_secrets(
     service: &ManagementService,
-    call: Call,
+    mut call: Call,
     state: State,
     request: RotateSecretsRequest,
 ) -> Result<RotateSecretsResponse, Status> {
+    if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(response);
+    }
     let query = Query::new(request.filter.as_ref(), "")?;
     if query.is_unrestricted() && !request.all {
         return Err(required("RotateSecretsRequest", "filter"));
@@ -162,7 +166,7 @@ pub(super) async fn rotate_secrets(
     if request.dry_run {
         call.origin.set_plain_read();
     } else {
-        request_rotations(service, &call, &ids).await?;
+        request_rotations(service, &repetition::with_response(call, &response), &ids).await?;
     }
     Ok(response)
 }
@@ -176,7 +180,8 @@ async fn request_rotations(
     let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
     let size = (COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX);
     for (number, clusters) in ids.chunks(size).enumerate() {
-        let call = if number == 0 { call.clone() } else { call.without_request_id() };
+        let is_last = (number + 1) * size >= ids.len();
+        let call = if is_last { call.clone() } else { call.without_request_id() };
         let command = RequestRotation { clusters: clusters.to_vec() };
         let sent = service.server.management.send(call, command).await;
         sent.map_err(|error| partial_failure(error.into(), number * size))?;

@@ -7,30 +7,28 @@ use bytes::Bytes;
 use muster_actors::context::ServerContext;
 use muster_base::secrets::entropy;
 use muster_identity::secrets;
-use muster_log as log;
 use muster_log::command::Kind;
 use muster_log::{
-    AddCluster, CreateEnrollmentToken, EnrollCluster, EnrolledAttributes, Label, OidcClient,
-    RevokeEnrollmentToken,
+    self as log, AddCluster, CreateEnrollmentToken, EnrollCluster, EnrolledAttributes, Label,
+    OidcClient, RevokeEnrollmentToken,
 };
 use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollAction, EnrollClient,
     EnrollRequest, EnrollResponse, EnrollmentToken, ListEnrollmentTokensRequest,
     ListEnrollmentTokensResponse, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
 };
-use muster_replica::status::require_feature;
-use muster_replica::status::required;
+use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError};
 use muster_state::command::access_rule;
 use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
-use muster_state::rpcs;
-use muster_state::secret::{cluster_secret_digest, token_digest};
-use muster_state::{LogTime, State, limits, secret};
+use muster_state::secret::{self, cluster_secret_digest, token_digest};
+use muster_state::{LogTime, State, limits, rpcs};
 use tonic::Status;
 
 use super::{ManagementService, View, client_secrets};
 use crate::dry_run::DryRun;
+use crate::repetition;
 
 const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 
@@ -281,14 +279,21 @@ fn shared_address(server: &ServerContext, state: &State) -> Option<String> {
 
 pub(super) async fn revoke_token(
     service: &ManagementService,
-    call: Call,
+    mut call: Call,
     state: State,
     request: RevokeEnrollmentTokenRequest,
 ) -> Result<RevokeEnrollmentTokenResponse, Status> {
+    if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(response);
+    }
+    if !state.has(Feature::PlannedRequests) {
+        call = call.without_request_id();
+    }
+
     // A text that is no known ID may be the token itself, which must not get into the log.
     let mut ids = state.management().enrollment_tokens().iter().map(|it| id_of(&it.digest));
     let id = ids.find(|id| *id == request.id).unwrap_or_default();
-    service.server.management.send(call.without_request_id(), RevokeEnrollmentToken { id }).await?;
+    service.server.management.send(call, RevokeEnrollmentToken { id }).await?;
     Ok(RevokeEnrollmentTokenResponse {})
 }
 

@@ -22,6 +22,7 @@ use tonic::Status;
 
 use super::enrollment::token_message;
 use super::{ManagementService, View};
+use crate::repetition;
 
 const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.
@@ -65,10 +66,13 @@ pub(super) async fn lock(
 
 pub(super) async fn unlock(
     service: &ManagementService,
-    call: Call,
+    mut call: Call,
     state: State,
     request: UnlockUserRequest,
 ) -> Result<UnlockUserResponse, Status> {
+    if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(response);
+    }
     let user = with_prefix(&request.user);
     let lock = state.people().locks_to_end(&user).first().map(|lock| lock.user.clone());
     let was_locked = lock.is_some()
@@ -76,8 +80,10 @@ pub(super) async fn unlock(
     if !was_locked && let Some(lock) = state.people().applying_lock(&user) {
         return Err(refused_by_other_lock(&state, &user, lock));
     }
+    let response = UnlockUserResponse { was_locked, lock: lock.unwrap_or_default() };
+    let call = repetition::with_response(call, &response);
     service.server.session.send(call, UnlockUser { user }).await?;
-    Ok(UnlockUserResponse { was_locked, lock: lock.unwrap_or_default() })
+    Ok(response)
 }
 
 fn refused_by_other_lock(state: &State, user: &str, lock: &log::UserLock) -> Status {

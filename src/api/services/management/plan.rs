@@ -73,10 +73,10 @@ fn rehearse(
             silences::end(run, &EndSilenceRequest { dry_run: false, ..request }).map(drop)
         }
         Step::StartMaintenance(request) => {
-            silences::compat::start(run, &StartMaintenanceRequest { dry_run: false, ..request })
+            silences::whole::start(run, &StartMaintenanceRequest { dry_run: false, ..request })
                 .map(drop)
         }
-        Step::EndMaintenance(request) => silences::compat::end(run, request).map(drop),
+        Step::EndMaintenance(request) => silences::whole::end(run, &request).map(drop),
         Step::SetPolicy(request) => run.execute(policies::command(run.before, call, request)?),
         Step::RemovePolicy(request) => run.execute(policies::removal(run.before, request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),

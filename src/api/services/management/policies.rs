@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_base::release::Release;
-use muster_log as log;
-use muster_log::{ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
+use muster_log::{self as log, ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{
     AccessPolicy, ClusterSample, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest,
@@ -21,23 +20,26 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::conditions;
 use crate::coverage::policy_gaps;
 use crate::dry_run::DryRun;
+use crate::{conditions, repetition};
 
 pub(super) async fn set(
     service: &ManagementService,
-    call: Call,
+    mut call: Call,
     state: State,
     request: SetPolicyRequest,
 ) -> Result<PolicyPlan, Status> {
+    if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(plan);
+    }
     let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
     let command = command(&state, &call, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
     } else {
-        service.server.management.send(call, command).await?;
+        service.server.management.send(repetition::with_response(call, &plan), command).await?;
     }
     Ok(plan)
 }
@@ -132,14 +134,17 @@ pub(super) fn spelling_warning(state: &State, policy: &str, user: &str) -> Optio
 
 pub(super) async fn remove(
     service: &ManagementService,
-    call: Call,
+    mut call: Call,
     state: State,
     request: RemovePolicyRequest,
 ) -> Result<PolicyPlan, Status> {
+    if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(plan);
+    }
     let command = removal(&state, request.clone());
     let is_known = state.management().policies().get(&request.name).is_some();
     if !is_known && !request.dry_run {
-        // A repeated request gets the reply of the first one, and any other is rejected.
+        // Before feature level 10, only the state recognizes a repetition. It rejects anything else.
         service.server.management.send(call, command).await?;
         return Ok(PolicyPlan { changed: true, ..PolicyPlan::default() });
     }
@@ -147,7 +152,7 @@ pub(super) async fn remove(
     if request.dry_run {
         call.origin.set_plain_read();
     } else {
-        service.server.management.send(call, command).await?;
+        service.server.management.send(repetition::with_response(call, &plan), command).await?;
     }
     Ok(plan)
 }

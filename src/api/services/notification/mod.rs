@@ -5,9 +5,10 @@ mod settings;
 use muster_actors::context::ServerContext;
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
-use muster_log as log;
-use muster_log::{ReceiverKind, ReceiverRecord};
-use muster_notifications::{credentials, encrypt_webhook_secret, is_webhook_secret};
+use muster_log::{self as log, ReceiverKind, ReceiverRecord};
+use muster_notifications::{
+    credentials, encrypt_webhook_secret, is_webhook_secret, webhook_secret,
+};
 use muster_proto::v1::{
     CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
     ListReceiversResponse, ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse,
@@ -27,10 +28,12 @@ use tonic::{Request, Response, Status};
 
 use self::settings::StoredCredentials;
 use super::fleet::{event_message, require_monitoring};
-use crate::conditions;
-use crate::coverage;
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
+use crate::{conditions, coverage, repetition};
+
+/// Stands for a generated secret in a stored response, which is not encrypted.
+const GENERATED: &str = "generated";
 
 #[derive(Clone)]
 pub(crate) struct NotificationService {
@@ -60,12 +63,32 @@ impl notification_server::Notification for NotificationService {
         &self,
         request: Request<SetReceiverRequest>,
     ) -> Result<Response<SetReceiverResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
+        let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        let (command, generated) = command(request.into_inner(), &state, self.server.data_key())?;
+        let key = self.server.data_key();
+        let (command, generated) = command(request.into_inner(), &state, key)?;
         let current = command.settings.as_ref().and_then(|it| state.receivers().get(&it.name));
+
+        // The command stands for the request, whose digest would allow guessing its credentials.
+        let mut comparable = command.clone();
+        if !generated.is_empty() {
+            comparable.secret_sealed.clear();
+        }
+        if let Some(mut first) =
+            repetition::first_response::<SetReceiverResponse>(&mut call, &state, &comparable)
+        {
+            if first.secret == GENERATED {
+                let secrets =
+                    current.and_then(|it| webhook_secret::decrypt(it, key, state.time()).ok());
+                first.secret = secrets.into_iter().flatten().next().unwrap_or_default();
+            }
+            return Ok(Response::new(first));
+        }
+
         let moved = current.filter(|it| has_new_destination(&command, it));
         let open_incidents = moved.map_or(0, |it| state.incidents().unfinished(bit_of(it)));
+        let secret = if generated.is_empty() { String::new() } else { GENERATED.to_owned() };
+        let call = repetition::with_response(call, &SetReceiverResponse { secret, open_incidents });
         self.server.notifier.send(call, command).await?;
         Ok(Response::new(SetReceiverResponse { secret: generated, open_incidents }))
     }
@@ -106,14 +129,18 @@ impl notification_server::Notification for NotificationService {
         &self,
         request: Request<RemoveReceiverRequest>,
     ) -> Result<Response<RemoveReceiverResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
+        let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
         require_monitoring(&state)?;
+        if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
+            return Ok(Response::new(response));
+        }
         let command = log::RemoveReceiver { name: request.into_inner().name };
         let receiver = state.receivers().get(&command.name);
         let open_incidents = receiver.map_or(0, |it| state.incidents().unfinished(bit_of(it)));
-        self.server.notifier.send(call, command).await?;
-        Ok(Response::new(RemoveReceiverResponse { open_incidents }))
+        let response = RemoveReceiverResponse { open_incidents };
+        self.server.notifier.send(repetition::with_response(call, &response), command).await?;
+        Ok(Response::new(response))
     }
 
     async fn test(
@@ -136,15 +163,19 @@ impl notification_server::Notification for NotificationService {
         &self,
         request: Request<RetryDeliveriesRequest>,
     ) -> Result<Response<RetryDeliveriesResponse>, Status> {
-        let (_permit, call) = self.admission.admit(&request)?;
+        let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
         require_monitoring(&state)?;
+        if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
+            return Ok(Response::new(response));
+        }
         let name = request.into_inner().name;
         let failed = state.receivers().get(&name).map_or(0, |receiver| receiver.failed.len());
         let command = log::RetryDeliveries { name };
-        self.server.notifier.send(call, command).await?;
-        let deliveries = u64::try_from(failed).unwrap_or(u64::MAX);
-        Ok(Response::new(RetryDeliveriesResponse { deliveries }))
+        let response =
+            RetryDeliveriesResponse { deliveries: u64::try_from(failed).unwrap_or(u64::MAX) };
+        self.server.notifier.send(repetition::with_response(call, &response), command).await?;
+        Ok(Response::new(response))
     }
 }
 

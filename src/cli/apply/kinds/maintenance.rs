@@ -59,13 +59,13 @@ pub(in crate::apply) struct Maintenance {
 impl Kind for Maintenance {
     const SECTION: &'static str = "maintenance";
     const NOUN: &'static str = "maintenance";
-    const COUNT_MAX: usize = limits::MAINTENANCE_WINDOWS_MAX;
+    const COUNT_MAX: usize = limits::PLANNED_SILENCES_MAX;
 
     type Stored = MaintenanceWindow;
 
     async fn list(server: &Server) -> Result<BTreeMap<String, MaintenanceWindow>, Status> {
         let all = server.call(server.fleet().summary(SummaryRequest {})).await?.maintenance;
-        Ok(all.into_iter().map(|window| (window.name.clone(), window)).collect())
+        Ok(all.into_iter().map(|silence| (silence.name.clone(), silence)).collect())
     }
 
     fn exported(stored: &MaintenanceWindow) -> Maintenance {
@@ -91,10 +91,10 @@ impl Kind for Maintenance {
         target: Target<'_, MaintenanceWindow>,
     ) -> Result<Outcome, EntryProblem> {
         let request = self.request(target.name)?;
-        let end = request.window.as_ref().and_then(|window| window.end);
+        let end = request.window.as_ref().and_then(|silence| silence.end);
         let now = clock::to_message(SystemClock.now());
         if self.schedule.is_empty() && end.is_some_and(|end| end.seconds <= now.seconds) {
-            return Ok(self.plan_past_window(&target));
+            return Ok(self.plan_past_silence(&target));
         }
 
         let check = StartMaintenanceRequest { dry_run: true, ..request.clone() };
@@ -136,9 +136,9 @@ fn deletion(name: &str) -> Change {
 }
 
 impl Maintenance {
-    /// An entry whose end has passed ends the stored window, unless that window recurs.
-    fn plan_past_window(&self, target: &Target<'_, MaintenanceWindow>) -> Outcome {
-        let Some(stored) = target.stored.filter(|window| window.schedule.is_empty()) else {
+    /// An entry whose end has passed ends the stored silence, unless that silence recurs.
+    fn plan_past_silence(&self, target: &Target<'_, MaintenanceWindow>) -> Outcome {
+        let Some(stored) = target.stored.filter(|silence| silence.schedule.is_empty()) else {
             return Outcome::Skip("its end is in the past".to_owned());
         };
         let old = Maintenance::exported(stored);
@@ -162,7 +162,7 @@ impl Maintenance {
             time.transpose().map_err(|text| EntryProblem::new(field, text))
         };
 
-        let window = MaintenanceWindow {
+        let silence = MaintenanceWindow {
             name: name.to_owned(),
             selector: self.selector.clone().unwrap_or_default(),
             clusters: self.clusters.clone(),
@@ -176,7 +176,7 @@ impl Maintenance {
         };
         let start_at = time("start", self.start.as_deref())?;
         Ok(StartMaintenanceRequest {
-            window: Some(window),
+            window: Some(silence),
             dry_run: false,
             start_at,
             if_version: String::new(),

@@ -3,3 +3,4 @@
 pub(crate) mod level2;
 pub(super) mod level7;
 pub(crate) mod level8;
+mod level9;

@@ -52,9 +52,9 @@ pub struct Evaluation {
     pub downtime: CurrentDowntime,
     pub(crate) alarm: Option<Alarm>,
     /// The time for which the cluster was muted is over.
-    pub ends_muting: bool,
+    pub clears_muted: bool,
     /// The attributes do not have the cluster's current muting yet.
-    pub stores_muting: bool,
+    pub sets_muted: bool,
     /// The time of one of the cluster's immediate silences is over.
     pub ends_silence: bool,
 }
@@ -323,7 +323,7 @@ impl Evaluator<'_> {
     }
 
     fn planned_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        self.monitoring.maintenance.end_for(cluster).filter(|end| *end > now)
+        self.monitoring.planned_silences.end_for(cluster).filter(|end| *end > now)
     }
 
     /// The time since the last heartbeat of a cluster that is available.
@@ -419,8 +419,8 @@ impl ClusterHealth {
             liveness: self.timeline().liveness(),
             downtime: self.timeline().current_downtime(),
             alarm: self.alarm(),
-            ends_muting: false,
-            stores_muting: false,
+            clears_muted: false,
+            sets_muted: false,
             ends_silence: false,
             maintenance_absence: self.maintenance_absence(),
         }

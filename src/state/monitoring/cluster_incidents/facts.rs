@@ -52,14 +52,14 @@ impl Monitor<'_> {
         let Some(cluster) = self.fleet.get(id) else { return };
         let (new, _) = self.evaluator().evaluate(cluster, now);
 
-        if new.stores_muting {
-            self.store_muting(id);
+        if new.sets_muted {
+            self.set_muted(id);
         }
         self.fleet.modify(id, |cluster| cluster.health.apply(new, now));
         self.follow_alarm(id, old.alarm, new.alarm, now);
         self.record_facts(id, arrival, old);
-        if new.ends_muting {
-            self.end_muting(id);
+        if new.clears_muted {
+            self.clear_muted(id);
         }
     }
 

@@ -138,7 +138,7 @@ impl Evaluator<'_> {
                 // An excused period without any duration is dropped.
                 let mut periods = vec![excused_period(DowntimeCause::Excused, due)];
                 // The time before the start of a maintenance stays unplanned.
-                let planned_since = self.monitoring.maintenance.start_for(cluster, now);
+                let planned_since = self.monitoring.planned_silences.start_for(cluster, now);
                 if is_planned && start < planned_since && planned_since <= now {
                     periods.extend([period(start, false), period(planned_since, true)]);
                 } else {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_log::{ChangeSilences, Rejection, RejectionKind, Silence, SilenceChange, reply};
+use muster_log::{ChangeSilences, Rejection, RejectionKind, SilenceChange, SilenceRecord, reply};
 
-use super::windows::{check_window, clusters_text, times_text};
+use super::commands::{check_planned, times_text};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muting};
+use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muted};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::cluster_unknown;
+use crate::fleet::silence::Silence;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
 use crate::names::NoteRule;
@@ -27,23 +28,23 @@ impl ReplicatedCommand for ChangeSilences {
         let Some(SilenceChange { old, new }) = self.changes.last() else {
             return Some(String::new());
         };
-        let silence = new.as_ref().or(old.as_ref())?;
-        Some(match silence.clusters.as_slice() {
-            [id] if silence.is_immediate && self.changes.len() == 1 => format!("cluster:{id}"),
-            _ if silence.is_immediate || new.is_none() => {
+        let silence = Silence::load(new.as_ref().or(old.as_ref())?);
+        Some(match silence.ids() {
+            [id] if silence.is_immediate() && self.changes.len() == 1 => format!("cluster:{id}"),
+            _ if silence.is_immediate() || new.is_none() => {
                 format!("maintenance:{}", silence.shown_name())
             }
-            _ => format!("maintenance:{} of {}", silence.name, clusters_text(silence)),
+            _ => format!("maintenance:{} of {}", silence.name, silence.target_text()),
         })
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let mut texts = Vec::new();
         for change in &self.changes {
-            let silence = change.new.as_ref().or(change.old.as_ref())?;
+            let silence = Silence::load(change.new.as_ref().or(change.old.as_ref())?);
             let text = describe(change, state.time);
-            if silence.is_immediate && (silence.clusters.len() > 1 || self.changes.len() > 1) {
-                texts.push(format!("{text}; IDs: {}", clusters_text(silence)));
+            if silence.is_immediate() && (silence.ids().len() > 1 || self.changes.len() > 1) {
+                texts.push(format!("{text}; IDs: {}", silence.target_text()));
             } else {
                 texts.push(text);
             }
@@ -71,14 +72,14 @@ impl ReplicatedCommand for ChangeSilences {
 struct CheckedChanges<'a> {
     /// The new attributes of each cluster, with the last change of them.
     clusters: BTreeMap<&'a str, (Attributes, &'a SilenceChange)>,
-    /// The name of the window that changes, and what is stored under it.
-    window: Option<(&'a str, Option<(Silence, Selector)>)>,
+    /// The name of the planned silence that changes, and what is stored under it.
+    planned: Option<(&'a str, Option<(Silence, Selector)>)>,
 }
 
 impl<'a> CheckedChanges<'a> {
     fn add(&mut self, change: &'a SilenceChange, state: &State) -> Result<(), Rejection> {
-        let has_window = change.old.iter().chain(&change.new).any(|it| !it.is_immediate);
-        if has_window && self.window.is_some() {
+        let has_planned = change.old.iter().chain(&change.new).any(|it| !it.is_immediate);
+        if has_planned && self.planned.is_some() {
             return Err(invalid(
                 "silences",
                 "only one with a selector or a start can change at a time",
@@ -90,7 +91,7 @@ impl<'a> CheckedChanges<'a> {
         }
         match &change.new {
             Some(new) if new.is_immediate => self.store_immediate(new, change, state)?,
-            Some(new) => self.window = Some((&new.name, Some(checked_window(new, state)?))),
+            Some(new) => self.planned = Some((&new.name, Some(checked_planned(new, state)?))),
             None => (),
         }
         Ok(())
@@ -98,21 +99,21 @@ impl<'a> CheckedChanges<'a> {
 
     fn remove(
         &mut self,
-        old: &'a Silence,
+        old: &'a SilenceRecord,
         change: &'a SilenceChange,
         state: &State,
     ) -> Result<(), Rejection> {
         let conflict = || rejection::with_subject(RejectionKind::VersionDiffers, "silence");
         if !old.is_immediate {
-            let stored = state.monitoring.maintenance.get(&old.name);
-            if stored.is_none_or(|stored| stored.window != *old) {
+            let stored = state.monitoring.planned_silences.get(&old.name);
+            if stored.is_none_or(|stored| stored.silence != Silence::load(old)) {
                 return Err(conflict());
             }
-            self.window = Some((&old.name, None));
+            self.planned = Some((&old.name, None));
             return Ok(());
         }
 
-        let entry = old.for_clusters(Vec::new());
+        let entry = Silence::load(old).for_clusters(Vec::new());
         for id in &old.clusters {
             let silences = &mut self.attributes(id, change, state)?.silences;
             let position = silences.iter().position(|it| *it == entry).ok_or_else(conflict)?;
@@ -123,19 +124,19 @@ impl<'a> CheckedChanges<'a> {
 
     fn store_immediate(
         &mut self,
-        new: &'a Silence,
+        new: &'a SilenceRecord,
         change: &'a SilenceChange,
         state: &State,
     ) -> Result<(), Rejection> {
         check_texts(&new.name, &new.reason, NoteRule::of(state))?;
-        if new.is_endless() && !new.is_mute() {
+        let entry = Silence::load(new).for_clusters(Vec::new());
+        if entry.end().is_none() && !entry.is_muted_attribute() {
             return Err(invalid("end", "a silence with a name needs one"));
         }
-        if !new.is_running(state.time) {
+        if !entry.is_running(state.time) {
             return Err(invalid("end", "it is in the past"));
         }
 
-        let entry = new.for_clusters(Vec::new());
         for id in &new.clusters {
             self.attributes(id, change, state)?.store_silence(entry.clone(), state.time);
         }
@@ -157,9 +158,9 @@ impl<'a> CheckedChanges<'a> {
 
     fn apply(self, monitor: &mut Monitor<'_>, principal: &str) {
         let now = monitor.entry.time;
-        // The window comes first, so that a cluster which moves into it is silenced throughout.
-        if let Some((name, new)) = self.window {
-            monitor.replace_window(name, new, principal, now);
+        // This comes first, so that a cluster which moves into the planned silence is silenced throughout.
+        if let Some((name, new)) = self.planned {
+            monitor.replace_planned(name, new, principal, now);
         }
 
         let mut changed = Vec::new();
@@ -181,51 +182,52 @@ impl<'a> CheckedChanges<'a> {
     }
 }
 
-fn checked_window(new: &Silence, state: &State) -> Result<(Silence, Selector), Rejection> {
+fn checked_planned(
+    record: &SilenceRecord,
+    state: &State,
+) -> Result<(Silence, Selector), Rejection> {
     let now = state.time;
-    let stored = state.monitoring.maintenance.get(&new.name);
+    let new = Silence::load(record);
+    let stored = state.monitoring.planned_silences.get(&new.name);
     if let Some(stored) = stored
-        && ends_occurrence(&stored.window, new)
+        && ends_occurrence(&stored.silence, &new)
     {
-        let ended = stored.window.clone().with_start(now).with_end(now);
-        return Ok((ended, stored.selector.clone()));
+        return Ok((stored.silence.between(now, now, now), stored.selector.clone()));
     }
 
-    let selector = check_window(new, state, now)?;
+    let selector = check_planned(record, state, now)?;
     // A start in the past would turn earlier downtime of further clusters into maintenance.
-    let keeps_start = stored.is_some_and(|it| {
-        let old = &it.window;
+    let keeps_start = stored.map(|it| &it.silence).is_some_and(|old| {
         old.start() == new.start()
-            && old.selector == new.selector
-            && old.clusters == new.clusters
-            && old.is_maintenance() == new.is_maintenance()
+            && old.target == new.target
+            && old.is_maintenance == new.is_maintenance
     });
     let start = if keeps_start {
         new.start()
-    } else if new.is_waiting {
+    } else if new.is_waiting() {
         new.start().max(now)
     } else {
         now
     };
-    Ok((new.clone().with_start(start), selector))
+    Ok((new.between(start, new.lasts_until(), now), selector))
 }
 
 /// An occurrence ends when it is replaced by one without any length.
 fn ends_occurrence(old: &Silence, new: &Silence) -> bool {
-    old.recurs() && new.recurs() && new.start() == new.end()
+    old.recurs() && new.recurs() && new.start() == new.lasts_until()
 }
 
 /// What a change does, for the audit log and the events of clusters.
 fn describe(change: &SilenceChange, now: LogTime) -> String {
-    match (&change.old, &change.new) {
+    match &(change.old.as_ref().map(Silence::load), change.new.as_ref().map(Silence::load)) {
         (Some(old), Some(new)) if ends_occurrence(old, new) => "ends one occurrence".to_owned(),
-        (_, Some(new)) if !new.is_immediate => times_text(new, now).unwrap_or_default(),
-        (_, Some(new)) if new.is_maintenance() => {
-            describe_maintenance(new.end(), &new.name, &new.reason, now)
+        (_, Some(new)) if !new.is_immediate() => times_text(&new.record(), now).unwrap_or_default(),
+        (_, Some(new)) if new.is_maintenance => {
+            describe_maintenance(new.end().unwrap_or(LogTime::NEVER), &new.name, &new.reason, now)
         }
-        (_, Some(new)) => describe_muting(new.end(), &new.reason, now),
+        (_, Some(new)) => describe_muted(new.end().unwrap_or(LogTime::NEVER), &new.reason, now),
         (Some(old), None) if old.recurs() => "deletes the schedule".to_owned(),
-        (Some(old), None) if old.is_mute() => "unmuted".to_owned(),
+        (Some(old), None) if old.is_muted_attribute() => "unmuted".to_owned(),
         (Some(old), None) => format!("end of the silence {}", old.shown_name()),
         (None, None) => String::new(),
     }

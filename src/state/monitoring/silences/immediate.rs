@@ -4,37 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, Silence};
+use muster_log::{FleetEvent, FleetEventKind};
 
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
+use crate::fleet::silence::Silence;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::{Evaluator, Monitor};
 use crate::texts::sanitized;
 use crate::{LogTime, limits};
 
-/// Whether the silence can be the caller's. Silences from before feature level 9 have no author.
-pub fn may_be_by(silence: &Silence, caller: &str) -> bool {
-    silence.author.is_empty() || silence.author == caller
-}
-
-/// Which of a cluster's silences is meant by a caller who names only the cluster. A deployment
-/// script ends what it has just started, and leaves the silences of others alone.
-pub fn silence_to_end<'a>(
-    silences: impl Iterator<Item = &'a Silence>,
-    caller: &str,
-) -> Option<&'a Silence> {
-    silences.max_by_key(|it| (may_be_by(it, caller), it.is_maintenance(), it.start()))
-}
-
 impl Attributes {
     /// Adds a silence. If it replaces a running one, it keeps that start.
     pub(super) fn store_silence(&mut self, mut new: Silence, now: LogTime) {
         if let Some(old) = self.silences.iter_mut().find(|it| it.has_name_of(&new)) {
             if old.is_running(now) {
-                new.set_start(old.start());
+                new = new.between(old.start(), new.lasts_until(), now);
             }
             *old = new;
             return;
@@ -50,7 +37,7 @@ impl Attributes {
         let is_redundant = |silence: &&Silence| {
             self.silences.iter().any(|other| {
                 other != *silence
-                    && other.is_maintenance() == silence.is_maintenance()
+                    && other.is_maintenance == silence.is_maintenance
                     && other.lasts_until() >= silence.lasts_until()
             })
         };
@@ -72,15 +59,19 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Of the running silences that are no maintenance, the one that ends last.
-    fn muting(
+    fn longest_without_maintenance(
         self,
         cluster: &Cluster,
         immediate: &'a [Silence],
         now: LogTime,
     ) -> Option<&'a Silence> {
-        let all = self.monitoring.maintenance.muting(cluster).into_iter().chain(immediate);
-        all.filter(|it| !it.is_maintenance() && it.is_running(now))
-            .max_by_key(|it| it.lasts_until())
+        let all = self
+            .monitoring
+            .planned_silences
+            .longest_without_maintenance(cluster)
+            .into_iter()
+            .chain(immediate);
+        all.filter(|it| !it.is_maintenance && it.is_running(now)).max_by_key(|it| it.lasts_until())
     }
 
     /// Brings the summary in the `attributes` of a cluster up to date with their silences.
@@ -88,21 +79,20 @@ impl<'a> Evaluator<'a> {
         let now = self.entry.time;
         let was_in_maintenance = attributes.maintenance_until > now;
         let running = attributes.silences.iter().filter(|it| it.is_running(now));
-        let maintenance = running.filter(|it| it.is_maintenance()).max_by_key(|it| it.end());
+        let maintenance = running.filter(|it| it.is_maintenance).max_by_key(|it| it.end());
         if maintenance.is_none() {
             attributes.maintenance_since = LogTime::NEVER;
         } else if !was_in_maintenance {
             attributes.maintenance_since = now;
         }
-        let maintenance = maintenance.cloned().unwrap_or_default();
-        attributes.maintenance_until = maintenance.end();
-        attributes.maintenance_name = maintenance.name;
-        attributes.maintenance_reason = maintenance.reason;
+        attributes.maintenance_until = maintenance.and_then(Silence::end).unwrap_or(LogTime::NEVER);
+        attributes.maintenance_name = maintenance.map(|it| it.name.clone()).unwrap_or_default();
+        attributes.maintenance_reason = maintenance.map(|it| it.reason.clone()).unwrap_or_default();
 
-        let muting = self.muting(cluster, &attributes.silences, now);
-        attributes.muted = muting.is_some();
-        attributes.muted_until = muting.map_or(LogTime::NEVER, Silence::end);
-        attributes.mute_reason = muting.map(|it| it.reason.clone()).unwrap_or_default();
+        let other = self.longest_without_maintenance(cluster, &attributes.silences, now);
+        attributes.muted = other.is_some();
+        attributes.muted_until = other.and_then(Silence::end).unwrap_or(LogTime::NEVER);
+        attributes.mute_reason = other.map(|it| it.reason.clone()).unwrap_or_default();
     }
 
     /// Notes in the `new` evaluation what must change in the cluster's attributes. Returns whether
@@ -121,30 +111,30 @@ impl<'a> Evaluator<'a> {
         next.add(attributes.map(|it| it.muted_until).filter(|end| *end > now));
 
         let immediate = attributes.map(|it| it.silences.as_slice()).unwrap_or_default();
-        let first_end = immediate.iter().filter(|it| !it.is_endless()).map(Silence::end).min();
+        let first_end = immediate.iter().filter_map(Silence::end).min();
         new.ends_silence = first_end.is_some_and(|end| next.has_come(end, now));
 
-        let Some(muting) = self.muting(cluster, immediate, now) else {
-            new.ends_muting = cluster.is_muted();
+        let Some(other) = self.longest_without_maintenance(cluster, immediate, now) else {
+            new.clears_muted = cluster.is_muted();
             return false;
         };
-        new.stores_muting = !attributes.is_some_and(|it| {
-            it.muted && it.muted_until == muting.end() && it.mute_reason == muting.reason
+        new.sets_muted = !attributes.is_some_and(|it| {
+            it.muted && it.muted_until.known() == other.end() && it.mute_reason == other.reason
         });
         true
     }
 }
 
 impl Monitor<'_> {
-    /// A window cannot change all of its clusters in one entry, so their next evaluations do that.
-    pub(crate) fn store_muting(&mut self, id: &str) {
+    /// A selector cannot change all of its clusters in one entry, so their next evaluations do that.
+    pub(crate) fn set_muted(&mut self, id: &str) {
         let Some(cluster) = self.fleet.get(id) else { return };
         let mut attributes = cluster.attributes.as_deref().cloned().unwrap_or_default();
         self.evaluator().summarize_silences(cluster, &mut attributes);
         self.fleet.modify(id, |cluster| cluster.attributes = Some(Arc::new(attributes)));
     }
 
-    pub(crate) fn end_muting(&mut self, id: &str) {
+    pub(crate) fn clear_muted(&mut self, id: &str) {
         let Some(attributes) = self.fleet.get(id).and_then(|it| it.attributes.as_deref()) else {
             return;
         };
@@ -180,7 +170,7 @@ impl Monitor<'_> {
     }
 
     /// Records which silences start, change or end. It must be called before the clusters get the
-    /// `changed` attributes. A mute is only recorded as an update of its cluster.
+    /// `changed` attributes. `muted` is only recorded as an update of its cluster.
     pub(crate) fn record_silences(&mut self, changed: &[(&str, Arc<Attributes>)], principal: &str) {
         if !self.entry.has(Feature::IndependentSilences) {
             return self.record_maintenance_at_level_8(changed, principal);
@@ -192,16 +182,20 @@ impl Monitor<'_> {
         for (id, new) in changed {
             let old = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref());
             let old = old.map(|it| it.silences.as_slice()).unwrap_or_default();
-            for silence in old.iter().filter(|it| !it.is_mute() && !new.silences.contains(it)) {
+            for silence in
+                old.iter().filter(|it| !it.is_muted_attribute() && !new.silences.contains(it))
+            {
                 let continues = silence.is_running(now)
                     && new.silences.iter().any(|it| it.has_name_of(silence));
                 if !continues {
                     ended.entry(silence.name.clone()).or_default().insert(id);
                 }
             }
-            for silence in new.silences.iter().filter(|it| !it.is_mute() && !old.contains(it)) {
+            for silence in
+                new.silences.iter().filter(|it| !it.is_muted_attribute() && !old.contains(it))
+            {
                 started
-                    .entry((&silence.name, silence.end(), &silence.reason))
+                    .entry((&silence.name, silence.lasts_until(), &silence.reason))
                     .or_default()
                     .insert(id);
             }
@@ -231,7 +225,7 @@ pub(crate) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -
     }
 }
 
-/// Lists the IDs, within the size limit that the list of a window has.
+/// Lists the IDs, within the size limit that the list of a planned silence has.
 pub(crate) fn ids_text(ids: BTreeSet<&str>) -> String {
     sanitized(&Vec::from_iter(ids).join(", "), limits::SELECTOR_BYTES_MAX)
 }

@@ -12,7 +12,7 @@ use muster_log::{
     AcknowledgeIncidents, AgentReport, CompareStates, ConfigureMonitoring, DeclareOutage,
     EndMaintenance, EvaluateFleet, FleetEventKind, GrantRestartLease, GroupMemberState, Label,
     LastingProblem, NextOccurrence, Outage, RecordProblems, RecordServerEvent, RestartLease,
-    SetClusterAttributes, Silence, StartMaintenance,
+    SetClusterAttributes, SilenceRecord, StartMaintenance,
 };
 use muster_monitoring::recurrence::next_occurrences;
 use muster_state::events::{kind_name, severity_name};
@@ -65,7 +65,7 @@ impl ScriptLine<'_> {
             }),
             "maintenance" => Kind::StartMaintenance(StartMaintenance {
                 if_version: self.text("version"),
-                window: Some(Silence {
+                window: Some(SilenceRecord {
                     name: self.word(1),
                     selector: self.text("selector").replace(':', "="),
                     start_us: seconds("start").unwrap_or(0),
@@ -77,7 +77,7 @@ impl ScriptLine<'_> {
                     duration_us: seconds("for").unwrap_or(0),
                     clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
                     is_without_maintenance: text("muting").is_some(),
-                    ..Silence::default()
+                    ..SilenceRecord::default()
                 }),
             }),
             "silence" => Kind::ChangeSilences(muster_log::ChangeSilences {
@@ -126,13 +126,13 @@ impl ScriptLine<'_> {
 
     /// `NAME ID… was=SECONDS end=SECONDS`: the ends of the old and of the new immediate silence.
     fn silence_change(&self) -> muster_log::SilenceChange {
-        let until = |seconds: u64| Silence {
+        let until = |seconds: u64| SilenceRecord {
             name: self.word(1),
             clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
             end_us: seconds * 1_000_000,
             is_without_maintenance: self.values.contains_key("muting"),
             is_immediate: true,
-            ..Silence::default()
+            ..SilenceRecord::default()
         };
         muster_log::SilenceChange {
             old: self.number("was").map(until),

@@ -1,7 +1,6 @@
 //! Changes of one cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
@@ -25,20 +24,8 @@ use crate::console::problem::{present, simultaneous_change};
 use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
 
-const MUTE_DURATIONS: [(&str, &str); 7] = [
-    ("3600", "1 hour"),
-    ("7200", "2 hours"),
-    ("28800", "8 hours"),
-    ("86400", "1 day"),
-    ("604800", "7 days"),
-    ("2592000", "30 days"),
-    ("never", "Until somebody ends it"),
-];
-
 const EDIT_EFFECT: &str = "Access policies, silences and receivers select clusters by these attributes. If roles or \
      alerts would change, you see a preview first.";
-const MUTE_EFFECT: &str = "Open incidents of the cluster are closed, and its problems open no new ones, so no receiver \
-     is notified of its loss. Its events are still recorded, and its downtime does not count as maintenance.";
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let cluster = present(describe(context).await?.cluster)?;
@@ -131,37 +118,6 @@ fn edited(
         remove_labels,
         ..SetAttributesRequest::default()
     })
-}
-
-pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
-    let id = present(describe(context).await?.cluster)?.id;
-    let chosen = if context.is_post() { context.get("seconds") } else { "7200" };
-    let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
-        let until =
-            chosen.parse().ok().map(|seconds| context.server.now() + Duration::from_secs(seconds));
-        Ok(SetAttributesRequest {
-            muted: Some(true),
-            muted_until: until.and_then(muster_state::LogTime::to_proto),
-            mute_reason: context.get("reason").trim().to_owned(),
-            ..SetAttributesRequest::default()
-        })
-    } else {
-        Err(Status::invalid_argument("choose a duration"))
-    };
-
-    let command = muster("cluster update --mute --for 2h").argument(&id);
-    let form = Form::new(context, &format!("Silence {id}"), command, &cluster_url(&id))
-        .effect(MUTE_EFFECT)
-        .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
-        .field(Field::new("reason", "Reason", "").hint("For other operators."));
-    change(
-        context,
-        form,
-        "Silence the cluster",
-        of_cluster(&id, request),
-        &format!("{id} is silenced."),
-    )
-    .await
 }
 
 pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {

@@ -1,6 +1,7 @@
 //! The form of a silence that does not recur, and the parts that it shares with the form of one that does.
 
 use muster_base::calendar::TimeInput;
+use muster_monitoring::silences::generated_name;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest, SilenceResult};
@@ -31,6 +32,7 @@ pub(super) const DURATIONS: [(&str, &str); 7] = [
     ("604800", "7 days"),
 ];
 const DEFAULT_SECONDS: u64 = 3600;
+const TROUBLE_SECONDS: u64 = 7200;
 const CREATE: &str = "Create the silence";
 const START_EFFECT: &str = "When the silence starts, open incidents are closed. Receivers are \
     notified only of problems that remain afterwards.";
@@ -47,10 +49,14 @@ pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
 }
 
 async fn start_form(context: &RequestContext) -> Form<'_> {
-    let cluster = context.get("cluster");
+    let cluster = only_cluster(context);
     let selector = context.get("selector").trim();
     let command = muster("silence create --for 1h").argument("NAME");
-    let name_field = Field::new("name", "Name", "").required();
+    // The button beside a cluster or an incident is for trouble, which is no planned work. Two
+    // operators may press it at the same time, so the name is random.
+    let is_for_trouble = !context.get("id").is_empty();
+    let name = if is_for_trouble { generated_name() } else { String::new() };
+    let name_field = Field::new("name", "Name", &name).required();
     let form = if cluster.is_empty() {
         let command =
             command.flag("--selector", if selector.is_empty() { "SELECTOR" } else { selector });
@@ -59,9 +65,9 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
             .field(name_field.hint("Such as upgrade-eu. A silence with the same name is replaced."))
             .fields(cluster_fields(context, &shown).await)
     } else {
-        let title = format!("Silence {cluster} for maintenance");
+        let title = format!("Silence {cluster}");
         Form::new(context, &title, command.argument(cluster), &cluster_url(cluster))
-            .field(name_field.hint("Such as upgrade."))
+            .field(name_field.hint("Such as upgrade. A silence with the same name is replaced."))
     };
 
     form.effect(START_EFFECT)
@@ -69,8 +75,15 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
             Field::new("start", "Start", "").hint("Leave it empty to start now.").date_and_time(),
         )
         .field(zone_field(shown_zone(context)))
-        .field(duration_field(DEFAULT_SECONDS))
-        .fields(purpose_fields(&MaintenanceWindow::default()))
+        .field(duration_field(if is_for_trouble { TROUBLE_SECONDS } else { DEFAULT_SECONDS }))
+        .fields(purpose_fields(&MaintenanceWindow {
+            maintenance: Some(!is_for_trouble),
+            ..<_>::default()
+        }))
+}
+
+fn only_cluster(context: &RequestContext) -> &str {
+    if context.get("id").is_empty() { context.get("cluster") } else { context.get("id") }
 }
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
@@ -140,7 +153,7 @@ pub(super) fn entered_duration(context: &RequestContext) -> Result<prost_types::
 
 /// Everything but the start.
 pub(super) fn entered_settings(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
-    let ClusterChoice { ids, labels } = match context.get("cluster") {
+    let ClusterChoice { ids, labels } = match only_cluster(context) {
         "" => check_scope(context).map(|()| entered_choice(context))?,
         cluster => ClusterChoice { ids: vec![cluster.to_owned()], labels: String::new() },
     };
@@ -181,24 +194,24 @@ pub(super) async fn save(
 }
 
 pub(super) fn notice(context: &RequestContext, result: &SilenceResult) -> String {
-    let window = result.current.first().cloned().unwrap_or_default();
+    let silence = result.current.first().cloned().unwrap_or_default();
     let zone = shown_zone(context);
     let [start, end] =
-        [window.start, window.end].map(|time| zone.describe(time.unwrap_or_default().seconds));
-    let period = match (window.waiting, window.schedule.is_empty()) {
+        [silence.start, silence.end].map(|time| zone.describe(time.unwrap_or_default().seconds));
+    let period = match (silence.waiting, silence.schedule.is_empty()) {
         (false, _) => format!("from now until {end}"),
         (true, true) => format!("from {start} until {end}"),
         (true, false) => format!("on its schedule, next from {start} until {end}"),
     };
     let text = format!(
         "The silence {} covers {} {period}.",
-        shown_name(&window),
+        shown_name(&silence),
         count(result.clusters, "cluster")
     );
 
     let own_zone = visitor_zone::current();
-    match window.start {
-        Some(start) if window.waiting && own_zone != zone => {
+    match silence.start {
+        Some(start) if silence.waiting && own_zone != zone => {
             format!("{text} In your time zone, it starts on {}.", own_zone.describe(start.seconds))
         }
         Some(_) | None => text,

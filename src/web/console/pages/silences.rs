@@ -112,38 +112,38 @@ fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
 }
 
 impl Row {
-    fn new(context: &RequestContext, window: &MaintenanceWindow) -> Row {
-        let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
+    fn new(context: &RequestContext, silence: &MaintenanceWindow) -> Row {
+        let zone = if silence.time_zone.is_empty() { "UTC" } else { &silence.time_zone };
         Row {
-            name: shown_name(window).to_owned(),
-            author: window.author.clone(),
-            is_maintenance: is_maintenance(window),
-            state: if window.waiting { Badge::new(Tone::Idle, "Planned") } else { RUNNING },
-            clusters: match window.clusters.split_at_checked(IDS_MAX) {
+            name: shown_name(silence).to_owned(),
+            author: silence.author.clone(),
+            is_maintenance: is_maintenance(silence),
+            state: if silence.waiting { Badge::new(Tone::Idle, "Planned") } else { RUNNING },
+            clusters: match silence.clusters.split_at_checked(IDS_MAX) {
                 Some((first, rest)) if !rest.is_empty() => {
                     format!("{} and {} more", first.join(", "), rest.len())
                 }
-                _ if !window.clusters.is_empty() => window.clusters.join(", "),
-                _ if window.selector.is_empty() => "All clusters".to_owned(),
-                _ => window.selector.clone(),
+                _ if !silence.clusters.is_empty() => silence.clusters.join(", "),
+                _ if silence.selector.is_empty() => "All clusters".to_owned(),
+                _ => silence.selector.clone(),
             },
-            schedule: if window.schedule.is_empty() {
+            schedule: if silence.schedule.is_empty() {
                 String::new()
             } else {
-                let words = Recurrence::parse(&window.schedule).map(|it| it.to_string());
-                format!("{} ({zone})", words.as_ref().unwrap_or(&window.schedule))
+                let words = Recurrence::parse(&silence.schedule).map(|it| it.to_string());
+                format!("{} ({zone})", words.as_ref().unwrap_or(&silence.schedule))
             },
-            reason: or_dash(&window.reason),
-            start: Time::minute(window.start),
-            end: Time::minute(window.end),
-            duration: match window.start.zip(window.end) {
-                Some((start, end)) if window.waiting => {
+            reason: or_dash(&silence.reason),
+            start: Time::minute(silence.start),
+            end: Time::minute(silence.end),
+            duration: match silence.start.zip(silence.end) {
+                Some((start, end)) if silence.waiting => {
                     format!("for {}", span(end.seconds.abs_diff(start.seconds)))
                 }
-                _ if window.end.is_none() => "has no end".to_owned(),
-                _ => format!("ends {}", context.relative(window.end).text()),
+                _ if silence.end.is_none() => "has no end".to_owned(),
+                _ => format!("ends {}", context.relative(silence.end).text()),
             },
-            actions: actions(context, window),
+            actions: actions(context, silence),
         }
     }
 }

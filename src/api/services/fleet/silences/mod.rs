@@ -1,28 +1,32 @@
 //! Requests about silences. Each is rehearsed on a copy of the state, which yields its commands.
 
-pub(crate) mod compat;
+mod compat;
 pub(crate) mod stored;
+pub(crate) mod whole;
 
 use std::collections::BTreeSet;
 
-use muster_log::{ChangeSilences, Silence, SilenceChange};
+use muster_log::{ChangeSilences, EndMaintenance, SilenceChange, StartMaintenance};
 use muster_monitoring::schedule::COMMAND_BYTES;
+use muster_monitoring::silences::{Change, Sender, SilencePlan};
 use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult};
 use muster_replica::status::{id_without_spaces, partly_done};
 use muster_replica::{Call, CallError};
+use muster_state::fleet::silence::Silence;
 use muster_state::level::Feature;
 use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::silences::compat::requests_to_end;
-use muster_views::silences::{Sender, SilencePlan, plan_end, plan_set, remaining_warning};
-use prost::Message as _;
-use tonic::Status;
+use muster_views::silences::message::{to_edit, to_ending, to_result};
+use muster_views::silences::remaining_warning;
+use prost::Message;
+use tonic::{Request, Response, Status};
 
-use self::compat::OlderCommand;
-use super::FleetService;
+use super::{FleetService, attributes};
 use crate::coverage::{dropped_choices, no_longer_limited};
 use crate::dry_run::DryRun;
+use crate::repetition;
 use crate::times::check_time;
 
 /// Remaining silences that a plan names.
@@ -36,47 +40,56 @@ pub(crate) struct Rehearsed<R> {
 
 enum Write {
     Changes(ChangeSilences),
-    Older(Box<OlderCommand>),
+    Start(Box<StartMaintenance>),
+    End(Box<EndMaintenance>),
+    Attributes(Box<attributes::Change>),
 }
 
 impl FleetService {
     /// Rehearses a request, and then proposes its commands unless it is a dry run.
-    pub(super) async fn change_silence<R: Send + 'static>(
+    pub(super) async fn change_silence<Q: Message + 'static, R: Message + Default + 'static>(
         &self,
-        call: Call,
         is_dry_run: bool,
-        rehearse: impl FnOnce(&mut DryRun<'_>) -> Result<Rehearsed<R>, Status> + Send + 'static,
-    ) -> Result<R, Status> {
+        request: Request<Q>,
+        rehearse: fn(&mut DryRun<'_>, &Q) -> Result<Rehearsed<R>, Status>,
+    ) -> Result<Response<R>, Status> {
+        let (_permit, mut call) = self.admission.admit(&request)?;
+        let request = request.into_inner();
         let state = self.monitored_state(&call).await?;
-        let Rehearsed { writes, response } =
-            self.admission.dry_run(&call, &state, rehearse).await?;
-        if is_dry_run || writes.is_empty() {
-            call.origin.set_plain_read();
-            return Ok(response);
+        if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+            return Ok(Response::new(response));
         }
 
-        let mut writes = writes.into_iter();
-        if let Some(first) = writes.next() {
-            Box::pin(self.send_to_monitor(first, call.clone())).await?;
+        let rehearsal = self.admission.dry_run(&call, &state, move |run| rehearse(run, &request));
+        let Rehearsed { mut writes, response } = rehearsal.await?;
+        // Without a record, the repetition could end a silence that has started since.
+        if writes.is_empty() && call.planned_request.is_some() {
+            writes.push(Write::Changes(ChangeSilences::default()));
         }
-        for write in writes {
-            Box::pin(self.send_to_monitor(write, call.without_request_id())).await.map_err(
-                |status| {
-                    let text = format!(
-                        "the silence was changed for only some clusters: {}",
-                        status.message()
-                    );
-                    partly_done(&status, text)
-                },
-            )?;
+        if is_dry_run || writes.is_empty() {
+            call.origin.set_plain_read();
+            return Ok(Response::new(response));
         }
-        Ok(response)
+
+        let call = repetition::with_response(call, &response);
+        let last = writes.len() - 1;
+        for (position, write) in writes.into_iter().enumerate() {
+            let call = if position == last { call.clone() } else { call.without_request_id() };
+            if let Err(status) = Box::pin(self.send_to_monitor(write, call)).await {
+                let text =
+                    format!("the silence was changed for only some clusters: {}", status.message());
+                return Err(if position == 0 { status } else { partly_done(&status, text) });
+            }
+        }
+        Ok(Response::new(response))
     }
 
     async fn send_to_monitor(&self, write: Write, call: Call) -> Result<(), Status> {
         match write {
             Write::Changes(command) => Ok(self.server.monitor.send(call, command).await?),
-            Write::Older(command) => command.send_to_monitor(self.server, call).await,
+            Write::Start(command) => Ok(self.server.monitor.send(call, *command).await?),
+            Write::End(command) => Ok(self.server.monitor.send(call, *command).await?),
+            Write::Attributes(change) => change.apply(self.server, &call).await,
         }
     }
 }
@@ -89,24 +102,28 @@ pub(crate) fn set(
     if let Some(Length::End(end)) = &request.length {
         check_time("end", Some(end))?;
     }
-    check_registered(run, request.clusters.iter().chain(&request.add_clusters))?;
-
     let named = named(run, &request.name);
-    let plan = plan_set(request, &named, Sender { name: &run.author()?, now: run.now })?;
+    // A planned silence can still be changed after one of its clusters was deleted.
+    let listed = named.iter().find(|it| !it.is_immediate()).map(Silence::ids).unwrap_or_default();
+    let ids = request.clusters.iter().chain(&request.add_clusters);
+    check_registered(run, ids.filter(|id| !listed.contains(id)))?;
+
+    let sender = Sender { name: &run.author()?, now: run.now };
+    let plan = to_edit(request)?.plan(&named, sender).map_err(CallError::Rejected)?;
     let writes = if run.after.has(Feature::IndependentSilences) {
         rehearse_changes(run, &plan.changes)?
     } else {
         compat::rehearse_set(run, request, &plan)?
     };
 
-    let starts_beside = plan.changes.iter().flat_map(|it| &it.new).any(|it| it.is_immediate);
-    if starts_beside && named.iter().any(|it| !it.is_immediate) {
+    let starts_beside = plan.stored().any(Silence::is_immediate);
+    if starts_beside && named.iter().any(|it| !it.is_immediate()) {
         let text = "another silence has the same name, and stays unchanged";
         run.warnings.push(text.to_owned());
     }
     run.warnings.extend(dropped_restrictions(&plan));
     warn_of_remaining(run, request.remove_clusters.iter().map(String::as_str));
-    let mut response = plan.result(&concerned_ids(run, &plan)?, run.now);
+    let mut response = to_result(&plan, &concerned_ids(run, &plan)?, run.now);
     response.effects = request.dry_run.then(|| run.effects());
     Ok(Rehearsed { writes, response })
 }
@@ -119,21 +136,24 @@ pub(crate) fn end(
 
     let fleet = run.after.fleet();
     let of_cluster = |id: &str| {
-        fleet
-            .get(id)
-            .map(|it| run.after.evaluator().immediate_silences(it, run.now))
-            .unwrap_or_default()
+        fleet.get(id).map(|it| stored::covering(&run.after, id, it, run.now)).unwrap_or_default()
     };
     let sender = Sender { name: &run.author()?, now: run.now };
-    let plan = plan_end(request, &named(run, &request.name), of_cluster, sender)?;
+    let plan = to_ending(request).plan(&named(run, &request.name), of_cluster, sender);
+    let plan = plan.map_err(CallError::Rejected)?;
     let writes = if run.after.has(Feature::IndependentSilences) {
         rehearse_changes(run, &plan.changes)?
     } else {
-        compat::rehearse_all(run, requests_to_end(request, &plan))?
+        compat::rehearse_all(run, requests_to_end(request, &plan)?)?
     };
 
     let mut ids = concerned_ids(run, &plan)?;
-    let mut response = plan.result(&ids, run.now);
+    if !request.clusters.is_empty() {
+        let before: BTreeSet<_> = plan.previous.iter().flat_map(Silence::ids).collect();
+        ids =
+            request.clusters.iter().filter(|id| before.contains(id)).map(String::as_str).collect();
+    }
+    let mut response = to_result(&plan, &ids, run.now);
     ids.extend(request.clusters.iter().map(String::as_str));
     warn_of_remaining(run, ids.into_iter());
     response.effects = request.dry_run.then(|| run.effects());
@@ -142,7 +162,10 @@ pub(crate) fn end(
 
 fn dropped_restrictions(plan: &SilencePlan) -> Option<String> {
     let old = plan.previous.first()?;
-    let old_choice = ClusterChoice { ids: old.clusters.clone(), labels: old.selector.clone() };
+    let old_choice = ClusterChoice {
+        ids: old.ids().to_vec(),
+        labels: old.selector().unwrap_or_default().to_owned(),
+    };
     let new_choice = ClusterChoice { ids: Vec::new(), labels: plan.selector()?.to_owned() };
     no_longer_limited(
         &format!("the silence {}", old.name),
@@ -171,16 +194,18 @@ fn check_registered<'a>(
 }
 
 /// All changes share one command, unless thousands of clusters make them too large for a log entry.
-fn rehearse_changes(run: &mut DryRun<'_>, changes: &[SilenceChange]) -> Result<Vec<Write>, Status> {
+fn rehearse_changes(run: &mut DryRun<'_>, changes: &[Change]) -> Result<Vec<Write>, Status> {
     let mut commands: Vec<ChangeSilences> = Vec::new();
     let mut bytes = 0;
-    for change in changes {
+    for Change { old, new } in changes {
+        let [old, new] = [old, new].map(|it| it.as_ref().map(Silence::record));
+        let change = SilenceChange { old, new };
         bytes += change.encoded_len();
         match commands.last_mut() {
-            Some(last) if bytes <= COMMAND_BYTES => last.changes.push(change.clone()),
+            Some(last) if bytes <= COMMAND_BYTES => last.changes.push(change),
             Some(_) | None => {
                 bytes = change.encoded_len();
-                commands.push(ChangeSilences { changes: vec![change.clone()] });
+                commands.push(ChangeSilences { changes: vec![change] });
             }
         }
     }
@@ -206,7 +231,7 @@ pub(super) fn warn_of_remaining<'a>(run: &mut DryRun<'_>, ids: impl Iterator<Ite
     let mut warnings = clusters.flat_map(|(id, cluster)| {
         stored::covering(state, id, cluster, run.now)
             .into_iter()
-            .map(|it| remaining_warning(id, &it))
+            .map(|it| remaining_warning(id, &it, state.time()))
     });
 
     run.warnings.extend(warnings.by_ref().take(REMAINING_MAX));

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use muster_log::Silence;
 use muster_proto::v1::{ListSilencesResponse, MaintenanceWindow};
 use muster_state::fleet::Cluster;
+use muster_state::fleet::silence::{Silence, Target};
 use muster_state::{LogTime, State};
 use muster_views::silences::message::to_message;
 use prost::Message as _;
@@ -17,7 +17,7 @@ const LIST_BYTES_MAX: usize = 3 << 20;
 /// Bytes of the IDs in one entry, so that an old and a new entry fit into a command.
 const ENTRY_BYTES_MAX: usize = 200 << 10;
 
-/// The windows, and the immediate silences of these clusters. Those that differ only in their cluster
+/// The planned silences, and the immediate silences of these clusters. Those that differ only in their cluster
 /// share an entry. A `name` limits the result to the silences that go by it.
 pub(super) fn entries<'a>(
     state: &State,
@@ -28,15 +28,14 @@ pub(super) fn entries<'a>(
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
     let is_wanted = |silence: &Silence| name.is_none_or(|name| silence.shown_name() == name);
-    let windows = monitoring.maintenance().iter().map(|parsed| &parsed.window);
-    let mut entries: Vec<Silence> = windows.filter(|it| is_wanted(it)).cloned().collect();
+    let planned = monitoring.planned_silences().iter().map(|parsed| &parsed.silence);
+    let mut entries: Vec<Silence> = planned.filter(|it| is_wanted(it)).cloned().collect();
 
     // For each silence without its IDs: the position of its last entry, and the bytes of the IDs there.
-    let mut last_entries = BTreeMap::<Vec<u8>, (usize, usize)>::new();
+    let mut last_entries = BTreeMap::<Silence, (usize, usize)>::new();
     for (id, cluster) in clusters {
-        for mut silence in evaluator.immediate_silences(cluster, now) {
-            let key = silence.encode_to_vec();
-            silence.clusters.push(id.to_owned());
+        for key in evaluator.immediate_silences(cluster, now) {
+            let silence = key.for_clusters(vec![id.to_owned()]);
             if !is_wanted(&silence) {
                 continue;
             }
@@ -44,10 +43,11 @@ pub(super) fn entries<'a>(
             if !silence.name.is_empty()
                 && let Some((position, bytes)) = last_entries.get_mut(&key)
                 && *bytes < ENTRY_BYTES_MAX
-                && let Some(entry) = entries.get_mut(*position)
+                && let Some(Silence { target: Target::Clusters(ids), .. }) =
+                    entries.get_mut(*position)
             {
                 *bytes += id.len();
-                entry.clusters.append(&mut silence.clusters);
+                ids.push(id.to_owned());
             } else {
                 last_entries.insert(key, (entries.len(), id.len()));
                 entries.push(silence);
@@ -82,13 +82,13 @@ pub(in crate::services::fleet) fn list(
 pub(crate) fn covering(state: &State, id: &str, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
-    let windows = monitoring.maintenance().iter();
-    let windows = windows.filter(|it| it.window.is_running(now) && it.selects(id, cluster));
+    let planned = monitoring.planned_silences().iter();
+    let planned = planned.filter(|it| it.silence.is_running(now) && it.selects(id, cluster));
     let mut silences = evaluator.immediate_silences(cluster, now);
-    silences.extend(windows.map(|it| it.window.clone()));
+    silences.extend(planned.map(|it| it.silence.clone()));
 
-    for silence in silences.iter_mut().filter(|it| it.is_immediate || !it.clusters.is_empty()) {
-        silence.clusters = vec![id.to_owned()];
+    for silence in silences.iter_mut().filter(|it| it.selector().is_none()) {
+        silence.target = Target::Clusters(vec![id.to_owned()]);
     }
     silences.sort_by_key(|it| Reverse(it.lasts_until()));
     silences
@@ -110,4 +110,28 @@ pub(in crate::services::fleet) fn covering_messages(
         |silence| MaintenanceWindow { version: String::new(), ..to_message(silence, now) };
     let silences = covering(state, id, cluster, now);
     silences.iter().take(SILENCES_MAX).map(message).collect()
+}
+
+/// Single clusters in a summary.
+const SINGLE_CLUSTERS_MAX: usize = 100;
+
+/// One message for each cluster of each immediate maintenance.
+pub(in crate::services::fleet) fn single_cluster_messages(
+    search: &Search,
+    state: &State,
+    now: LogTime,
+) -> Vec<MaintenanceWindow> {
+    let evaluator = state.evaluator();
+    let messages = search.scan(state.fleet().iter()).flat_map(|(id, cluster)| {
+        let silences = evaluator.immediate_silences(cluster, now).into_iter();
+        silences.filter(|it| it.is_maintenance).map(|silence| MaintenanceWindow {
+            clusters: vec![id.to_owned()],
+            start: silence.start().to_proto(),
+            end: silence.end().and_then(LogTime::to_proto),
+            name: silence.name,
+            reason: silence.reason,
+            ..MaintenanceWindow::default()
+        })
+    });
+    messages.take(SINGLE_CLUSTERS_MAX).collect()
 }

@@ -146,7 +146,7 @@ impl Monitor<'_> {
     pub(crate) fn apply_at_level_7(&mut self, id: &str, new: Evaluation, now: LogTime) {
         let Some(cluster) = self.fleet.get(id) else { return };
         let due = self.evaluator().down_since(cluster);
-        let planned_since = self.monitoring.maintenance.start_for(cluster, now);
+        let planned_since = self.monitoring.planned_silences.start_for(cluster, now);
         let cause = self.evaluator().cause(cluster, now);
         self.fleet.modify(id, |cluster| {
             cluster.health.apply(new, now);

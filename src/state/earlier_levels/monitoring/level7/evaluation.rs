@@ -67,8 +67,8 @@ impl Monitor<'_> {
 
         self.apply_at_level_7(id, new, now);
         self.record_facts(id, None, old);
-        if new.ends_muting {
-            self.end_muting(id);
+        if new.clears_muted {
+            self.clear_muted(id);
         }
     }
 

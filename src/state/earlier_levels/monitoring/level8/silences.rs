@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, Silence};
+use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, SilenceRecord};
 
 use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
+use crate::fleet::silence::Silence;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::silences::immediate::{ids_text, silence_event};
@@ -60,25 +61,25 @@ impl Attributes {
     pub(crate) fn silences_at_level_8(&self, now: LogTime) -> Vec<Silence> {
         let mut silences = Vec::new();
         if self.maintenance_until > now || self.unfinished_maintenance().is_some() {
-            let silence = Silence {
+            let silence = SilenceRecord {
                 name: self.maintenance_name.clone(),
                 reason: self.maintenance_reason.clone(),
                 is_immediate: true,
-                ..Silence::default()
+                ..SilenceRecord::default()
             };
             silences
                 .push(silence.with_start(self.maintenance_since).with_end(self.maintenance_until));
         }
         if self.muted {
-            let silence = Silence {
+            let silence = SilenceRecord {
                 reason: self.mute_reason.clone(),
                 is_without_maintenance: true,
                 is_immediate: true,
-                ..Silence::default()
+                ..SilenceRecord::default()
             };
             silences.push(silence.with_end(self.muted_until));
         }
-        silences
+        silences.iter().map(Silence::load).collect()
     }
 }
 
@@ -175,8 +176,8 @@ pub(crate) fn evaluate_silences_at_level_8(
     next: &mut Earliest,
 ) -> bool {
     let Some(attributes) = &cluster.attributes else { return false };
-    new.ends_muting = attributes.muted_until.known().is_some_and(|end| next.has_come(end, now));
+    new.clears_muted = attributes.muted_until.known().is_some_and(|end| next.has_come(end, now));
     new.ends_silence =
         attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
-    attributes.muted && !new.ends_muting
+    attributes.muted && !new.clears_muted
 }

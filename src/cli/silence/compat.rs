@@ -1,21 +1,21 @@
-//! The requests about silences. If the server does not know them, they are planned here, and sent
+//! A server before 0.9.0 does not know the requests about silences. They are planned here, and sent
 //! as the requests of its release.
 
-use muster_log::Silence;
+use muster_monitoring::silences::{Sender, SilencePlan};
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ClusterFilter, DescribeRequest, Effects, EndSilenceRequest, FleetCluster, ListRequest,
-    ListSilencesRequest, ListSilencesResponse, MaintenanceWindow, SetAttributesRequest,
-    SetSilenceRequest, SilenceResult, StartMaintenanceRequest, SummaryRequest,
+    ListSilencesResponse, MaintenanceWindow, SetAttributesRequest, SetSilenceRequest,
+    SilenceResult, StartMaintenanceRequest, SummaryRequest,
 };
+use muster_replica::CallError;
 use muster_state::LogTime;
+use muster_state::fleet::silence::Silence;
 use muster_views::effects::EffectSum;
 use muster_views::silences::compat::{OlderRequest, requests_to_end, requests_to_set};
-use muster_views::silences::message::{from_message, log_time};
-use muster_views::silences::{
-    Sender, SilencePlan, plan_end, plan_set, remaining_warning, shown_name,
-};
-use tonic::{Code, Status};
+use muster_views::silences::message::{from_message, log_time, to_edit, to_ending, to_result};
+use muster_views::silences::{remaining_warning, shown_name};
+use tonic::Status;
 
 use crate::client::connect::Server;
 use crate::cluster::effects;
@@ -27,12 +27,6 @@ const PAGE_SIZE: u32 = 1000;
 const DESCRIBED_MAX: usize = 10;
 
 pub(crate) async fn list(server: &Server, name: &str) -> Result<ListSilencesResponse, Status> {
-    let request = ListSilencesRequest { name: name.to_owned() };
-    let response = server.call(server.fleet().list_silences(request)).await;
-    if !is_unknown(&response) {
-        return response;
-    }
-
     let mut listed = stored(server, &[]).await?;
     listed.silences.retain(|it| name.is_empty() || shown_name(it) == name);
     Ok(listed)
@@ -42,14 +36,10 @@ pub(crate) async fn set(
     server: &Server,
     request: SetSilenceRequest,
 ) -> Result<SilenceResult, Status> {
-    let response = server.call(server.fleet().set_silence(request.clone())).await;
-    if !is_unknown(&response) {
-        return response;
-    }
-
     let listed = stored(server, &request.clusters).await?;
     let now = log_time(listed.time.unwrap_or_default());
-    let plan = plan_set(&request, &named(&listed, &request.name), Sender { name: "", now })?;
+    let plan = to_edit(&request)?.plan(&named(&listed, &request.name), Sender { name: "", now });
+    let plan = plan.map_err(CallError::Rejected)?;
     let window = listed.silences.iter().find(|it| it.name == request.name && !it.immediate);
     let requests = requests_to_set(&request, &plan, window.map_or("", |it| &it.version), now)?;
     let effects = Box::pin(send_all(server, requests, request.dry_run)).await?;
@@ -60,11 +50,6 @@ pub(crate) async fn end(
     server: &Server,
     request: &EndSilenceRequest,
 ) -> Result<SilenceResult, Status> {
-    let response = server.call(server.fleet().end_silence(request.clone())).await;
-    if !is_unknown(&response) {
-        return response;
-    }
-
     let listed = stored(server, &request.clusters).await?;
     let now = log_time(listed.time.unwrap_or_default());
     let of_cluster = |id: &str| {
@@ -75,10 +60,14 @@ pub(crate) async fn end(
             .map(from_message)
             .collect()
     };
-    let plan =
-        plan_end(request, &named(&listed, &request.name), of_cluster, Sender { name: "", now })?;
+    let plan = to_ending(request).plan(
+        &named(&listed, &request.name),
+        of_cluster,
+        Sender { name: "", now },
+    );
+    let plan = plan.map_err(CallError::Rejected)?;
     let mut effects =
-        Box::pin(send_all(server, requests_to_end(request, &plan), request.dry_run)).await?;
+        Box::pin(send_all(server, requests_to_end(request, &plan)?, request.dry_run)).await?;
     let result = result(server, &plan, now).await?;
 
     let ids = if request.clusters.is_empty() { &result.ids } else { &request.clusters };
@@ -88,7 +77,7 @@ pub(crate) async fn end(
         let mut silences: Vec<Silence> = of_cluster(id);
         silences.extend(described.unwrap_or_default().maintenance.iter().map(from_message));
         silences.retain(|it| !plan.previous.contains(it));
-        effects.warnings.extend(silences.iter().map(|it| remaining_warning(id, it)));
+        effects.warnings.extend(silences.iter().map(|it| remaining_warning(id, it, now)));
     }
     Ok(SilenceResult { effects: Some(effects), ..result })
 }
@@ -99,10 +88,6 @@ pub(crate) fn displacement(other: &str) -> String {
         "until the upgrade of Muster is finalized, this replaces the silence {other:?} for these clusters. \
          To keep both, add --at now"
     )
-}
-
-fn is_unknown<T>(response: &Result<T, Status>) -> bool {
-    response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented)
 }
 
 fn named(listed: &ListSilencesResponse, name: &str) -> Vec<Silence> {
@@ -163,11 +148,11 @@ async fn result(
     plan: &SilencePlan,
     now: LogTime,
 ) -> Result<SilenceResult, Status> {
-    let Some(selector) = plan.selector() else { return Ok(plan.result(&plan.ids(), now)) };
+    let Some(selector) = plan.selector() else { return Ok(to_result(plan, &plan.ids(), now)) };
     let filter = ClusterFilter { selector: selector.to_owned(), ..ClusterFilter::default() };
     let matching = clusters(server, filter).await?;
     let fleet = matching.iter().filter(|it| !it.enterprise_server);
-    Ok(plan.result(&fleet.map(|it| it.id.as_str()).collect(), now))
+    Ok(to_result(plan, &fleet.map(|it| it.id.as_str()).collect(), now))
 }
 
 /// Returns the effects of a dry run.

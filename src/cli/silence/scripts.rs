@@ -1,5 +1,5 @@
-//! Output, exit codes and questions on which released scripts rely. They tell three kinds of
-//! silences apart: windows, the maintenance of single clusters, and mutes.
+//! The output, the exit codes and the questions on which scripts rely. Their JSON has three lists:
+//! planned silences, the maintenance of single clusters, and the other immediate silences.
 
 use muster_base::calendar::Zone;
 use muster_proto::v1::{ClusterFilter, MaintenanceWindow, SetSilenceRequest, SilenceResult};
@@ -12,13 +12,12 @@ use crate::client::connect::Server;
 use crate::client::remote::Format;
 use crate::cluster::change::ChangeOptions;
 use crate::cluster::json::time_json;
-use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Exit, Failure};
 use crate::silence::format::silence_json;
 use crate::silence::plan::plan_of;
 use crate::silence::{fetch, matching, unknown_silence};
 
-/// The windows, and then an entry for each cluster of the other silences, with the mutes last.
+/// The planned silences, and then an entry for each cluster of the others, with maintenance first.
 pub(crate) fn released_entries(silences: &[MaintenanceWindow]) -> Vec<MaintenanceWindow> {
     let mut single = Vec::new();
     for mut silence in silences.iter().filter(|it| it.immediate).cloned() {
@@ -31,7 +30,7 @@ pub(crate) fn released_entries(silences: &[MaintenanceWindow]) -> Vec<Maintenanc
 }
 
 pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> Map<String, Value> {
-    let mut windows = Vec::new();
+    let mut planned = Vec::new();
     let mut single_clusters = Vec::new();
     let mut muted = Vec::new();
     for silence in released_entries(silences) {
@@ -39,7 +38,7 @@ pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> Map<String, Value
         let start = time_json(silence.start.as_ref());
         let end = time_json(silence.end.as_ref());
         if !silence.immediate {
-            windows.push(silence_json(&silence));
+            planned.push(silence_json(&silence));
         } else if is_maintenance(&silence) {
             single_clusters.push(json!({ "id": id, "name": silence.name, "start": start, "end": end, "reason": silence.reason }));
         } else {
@@ -47,7 +46,7 @@ pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> Map<String, Value
         }
     }
 
-    let lists = [("maintenance", windows), ("single_clusters", single_clusters), ("muted", muted)];
+    let lists = [("maintenance", planned), ("single_clusters", single_clusters), ("muted", muted)];
     lists.into_iter().map(|(key, list)| (key.to_owned(), Value::Array(list))).collect()
 }
 
@@ -65,9 +64,9 @@ pub(crate) fn print_result(
 ) -> Result<(), Failure> {
     let plan = plan_of(result);
     let stored = result.current.first();
-    if let Some(window) = stored.filter(|it| !it.immediate) {
+    if let Some(planned) = stored.filter(|it| !it.immediate) {
         return options.print_with_starts(
-            &window_text(window, options),
+            &planned_text(planned, options, zone),
             &plan,
             &result.next_starts_local,
         );
@@ -88,28 +87,30 @@ fn condition(silence: &MaintenanceWindow) -> &'static str {
     if is_maintenance(silence) { "in maintenance" } else { "muted" }
 }
 
-fn window_text(window: &MaintenanceWindow, options: &ChangeOptions) -> String {
-    let start = &window.next_start_local;
-    let end = if window.time_zone.is_empty() {
-        whole_seconds(window.end.as_ref())
-    } else {
-        window.end_local.clone()
-    };
-    match (options.dry_run, window.waiting) {
+fn planned_text(planned: &MaintenanceWindow, options: &ChangeOptions, zone: Zone) -> String {
+    let [start, end] = [planned.next_start, planned.end].map(|time| {
+        zone.format(log_time(time.unwrap_or_default()).as_micros()).unwrap_or_default()
+    });
+    match (options.dry_run, planned.waiting) {
         (true, true) => format!("would start a silence at {start} of"),
         (true, false) => "would start a silence of".to_owned(),
-        (false, true) if is_maintenance(window) => format!("maintenance starts at {start}:"),
+        (false, true) if is_maintenance(planned) => format!("maintenance starts at {start}:"),
         (false, true) => format!("the silence starts at {start}:"),
-        (false, false) => format!("{} until {end}:", condition(window)),
+        (false, false) => format!("{} until {end}:", condition(planned)),
     }
 }
 
-/// `end --cluster` fails if it ends nothing although a window lists one of the clusters.
+/// `end --cluster` fails if it ends nothing although a planned silence lists one of the clusters.
 pub(crate) async fn check_nothing_planned(server: &Server, ids: &[String]) -> Result<(), Failure> {
-    for window in fetch(server, "").await?.silences.iter().filter(|it| !it.immediate) {
-        if let Some(id) = window.clusters.iter().find(|id| ids.contains(id)) {
+    let listed = fetch(server, "").await?;
+    for planned in listed.silences.iter().filter(|it| !it.immediate) {
+        if let Some(id) = planned.clusters.iter().find(|id| ids.contains(id)) {
             return Err(Failure::new("no silence was ended")
-                .cause(remaining_warning(id, &from_message(window)))
+                .cause(remaining_warning(
+                    id,
+                    &from_message(planned),
+                    log_time(listed.time.unwrap_or_default()),
+                ))
                 .exit(Exit::Usage));
         }
     }
@@ -133,18 +134,18 @@ pub(crate) async fn check_creation_by_update(
     };
 
     let starts_now = request.start.is_none() && request.schedule().is_empty();
-    for window in fetch(server, "").await?.silences.iter().filter(|it| it.waiting && starts_now) {
-        if window.clusters.contains(name)
-            || (window.clusters.is_empty() && is_cluster(&window.selector).await?)
+    for planned in fetch(server, "").await?.silences.iter().filter(|it| it.waiting && starts_now) {
+        if planned.clusters.contains(name)
+            || (planned.clusters.is_empty() && is_cluster(&planned.selector).await?)
         {
             return Err(Failure::new(format!("there is no silence {name:?}"))
                 .cause(format!(
                     "that is a cluster, which the planned silence {:?} covers",
-                    window.name
+                    planned.name
                 ))
                 .hint(format!(
                     "to change that one: muster silence update {} …",
-                    quote(&window.name)
+                    quote(&planned.name)
                 ))
                 .hint(format!(
                     "to silence the cluster now: muster silence create {} --for DURATION",

@@ -1,0 +1,98 @@
+//! Ending a silence.
+
+use std::collections::BTreeSet;
+
+use muster_log::Rejection;
+use muster_state::LogTime;
+use muster_state::fleet::silence::Silence;
+use muster_state::monitoring::silences::lookup::{Reference, find_meant};
+use muster_state::rejection::invalid;
+
+use super::{Sender, SilencePlan, part_for, require};
+
+/// A request with a name, with clusters, or with both.
+#[derive(Debug)]
+pub struct Ending {
+    pub name: String,
+    pub clusters: BTreeSet<String>,
+    pub version: Option<String>,
+    pub deletes_schedule: bool,
+}
+
+impl Ending {
+    /// `named` are the stored entries that go by the name. `of_cluster` returns the running
+    /// silences of a cluster, in which the immediate ones list only that cluster.
+    pub fn plan(
+        &self,
+        named: &[Silence],
+        of_cluster: impl Fn(&str) -> Vec<Silence>,
+        sender: Sender<'_>,
+    ) -> Result<SilencePlan, Rejection> {
+        let immediate =
+            |id: &str| Vec::from_iter(of_cluster(id).into_iter().filter(Silence::is_immediate));
+        let mut plan = SilencePlan::default();
+        if self.clusters.is_empty() {
+            let find =
+                |candidates: &[Silence], by| require(&self.name, candidates, by, sender.name);
+            let meant = match &self.version {
+                Some(version) => find(named, Reference::Version(version))?,
+                None => find(named, Reference::End)
+                    .or_else(|_| find(&immediate(&self.name), Reference::ClusterAsName))?,
+            };
+            for silence in meant {
+                self.end_whole(&mut plan, silence, sender.now);
+            }
+            if plan.changes.is_empty() {
+                return Err(invalid("silence", "it is not running, and can only be deleted"));
+            }
+        } else if self.name.is_empty() {
+            for id in &self.clusters {
+                for silence in find_meant(&immediate(id), Reference::Cluster, sender.name) {
+                    plan.end(silence.clone(), None);
+                }
+            }
+        } else {
+            let mut is_planned_meant = false;
+            for id in &self.clusters {
+                let mut running = of_cluster(id);
+                running.retain(|it| it.name == self.name);
+                match running.iter().find(|it| it.is_immediate()) {
+                    Some(silence) => plan.end(silence.clone(), None),
+                    None => is_planned_meant |= !running.is_empty(),
+                }
+            }
+            if is_planned_meant && let Some(planned) = named.iter().find(|it| !it.is_immediate()) {
+                self.end_part(&mut plan, planned, sender.now)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn end_whole(&self, plan: &mut SilencePlan, old: Silence, now: LogTime) {
+        if !old.recurs() || self.deletes_schedule {
+            plan.end(old, None);
+        } else if !old.is_waiting() {
+            let without_occurrence = old.between(now, now, now);
+            plan.end(old, Some(without_occurrence));
+        }
+    }
+
+    /// Takes the clusters out of a planned silence that is running.
+    fn end_part(
+        &self,
+        plan: &mut SilencePlan,
+        old: &Silence,
+        now: LogTime,
+    ) -> Result<(), Rejection> {
+        let rest = part_for(old, |id| !self.clusters.contains(id));
+        if old.selector().is_some() || (old.recurs() && rest.is_some()) {
+            let problem = "a silence with a selector or a schedule ends only for all its clusters";
+            return Err(invalid("clusters", problem));
+        }
+        match rest {
+            Some(rest) => plan.end(old.clone(), Some(rest)),
+            None => self.end_whole(plan, old.clone(), now),
+        }
+        Ok(())
+    }
+}

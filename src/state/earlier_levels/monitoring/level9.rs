@@ -1,0 +1,15 @@
+//! The rules of feature level 9.
+
+use crate::LogTime;
+use crate::fleet::attributes::Attributes;
+
+impl Attributes {
+    /// Ends only one maintenance: the caller's newest, or else the newest of all.
+    pub(crate) fn end_maintenance_at_level_9(&mut self, caller: &str, now: LogTime) {
+        let running = self.silences.iter().filter(|it| it.is_maintenance && it.is_running(now));
+        let ended = running
+            .max_by_key(|it| (it.author.is_empty() || it.author == caller, it.start()))
+            .cloned();
+        self.silences.retain(|it| Some(it) != ended.as_ref());
+    }
+}
