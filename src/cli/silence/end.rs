@@ -13,7 +13,7 @@ use super::{check_registered, compat, fetch, is_from_older_server, scripts, unkn
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::{effects, fleet_failure};
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct End {
@@ -42,9 +42,18 @@ impl End {
 
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        check_registered(&server, &self.cluster).await?;
+        let name = self.name.or(self.name_flag);
+        match name.as_deref() {
+            None => check_registered(&server, &self.cluster).await?,
+            // An unset variable of a script must not end the silence of a colleague.
+            Some("") if !self.cluster.is_empty() => {
+                return Err(Failure::new("the name of the silence is empty").exit(Exit::Usage));
+            }
+            Some(_) => {}
+        }
+
         let request = EndSilenceRequest {
-            name: self.name.or(self.name_flag).unwrap_or_default(),
+            name: name.unwrap_or_default(),
             clusters: self.cluster,
             delete_schedule: self.delete,
             ..EndSilenceRequest::default()
@@ -95,6 +104,8 @@ fn ended_text(ended: &MaintenanceWindow, recurs: bool, options: &ChangeOptions) 
         ("deleted", "would delete", " with its schedule")
     } else if ended.waiting {
         ("cancelled", "would cancel", " before its start")
+    } else if ended.end.is_none() {
+        ("ended", "would end", ", which had no end")
     } else {
         ("ended", "would end", "")
     };
@@ -120,19 +131,18 @@ async fn end_for_clusters(
         return options.print("would change", &plan);
     }
 
-    if request.name.is_empty() {
-        let caller = fetch(server, "").await?.caller;
-        if let Some(other) =
-            preview.previous.iter().find(|it| !it.author.is_empty() && it.author != caller)
-        {
-            let ids = other.clusters.join(", ");
-            let name = shown_name(other);
-            let author = by_author(&other.author);
-            options.ask_or_warn(&format!(
-                "you have no silence of {ids} to end, so this ends the silence {name:?}{author}"
-            ))?;
-        }
+    let caller = fetch(server, "").await?.caller;
+    if let Some(other) =
+        preview.previous.iter().find(|it| !it.author.is_empty() && it.author != caller)
+    {
+        let ids = other.clusters.join(", ");
+        let name = shown_name(other);
+        let author = by_author(&other.author);
+        options.ask_or_warn(&format!(
+            "you have no such silence of {ids}, so this ends the silence {name:?}{author}"
+        ))?;
     }
+
     let action = format!("end a silence of {}", plan.text());
     let current = async { Ok((plan_of(&dry_run(server, &request).await?), ())) };
     let (plan, ()) = options.confirm(&action, plan, (), current).await?;
@@ -179,6 +189,8 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
             .fold(unknown_silence(server, &request.name).await, Failure::cause))
     } else if status.message().contains("cannot be combined with IDs") {
         Err(failure.hint("a name with --cluster needs a server of release 0.10.0 or later"))
+    } else if status.message().contains("only for all its clusters") {
+        Err(failure.hint("to end it for all of them, omit --cluster"))
     } else if status.code() == Code::InvalidArgument && request.clusters.is_empty() {
         Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, add --delete"))
     } else {

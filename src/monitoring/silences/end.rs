@@ -55,7 +55,7 @@ impl Ending {
             let mut is_planned_meant = false;
             for id in &self.clusters {
                 let mut running = of_cluster(id);
-                running.retain(|it| it.name == self.name);
+                running.retain(|it| it.shown_name() == self.name && it.end().is_some());
                 match running.iter().find(|it| it.is_immediate()) {
                     Some(silence) => plan.end(silence.clone(), None),
                     None => is_planned_meant |= !running.is_empty(),

@@ -43,7 +43,7 @@ pub fn remaining_warning(id: &str, silence: &Silence, now: LogTime) -> String {
         format!("cluster update {} --unmute", quote(id))
     } else if silence.is_waiting() {
         format!("silence delete {}", quote(name))
-    } else if silence.is_immediate() && !silence.name.is_empty() {
+    } else if silence.selector().is_none() && !silence.recurs() {
         format!("silence end {} --cluster {}", quote(name), quote(id))
     } else {
         format!("silence end {}", quote(name))

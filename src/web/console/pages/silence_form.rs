@@ -51,11 +51,13 @@ pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
 async fn start_form(context: &RequestContext) -> Form<'_> {
     let cluster = only_cluster(context);
     let selector = context.get("selector").trim();
-    let command = muster("silence create --for 1h").argument("NAME");
+
     // The button beside a cluster or an incident is for trouble, which is no planned work. Two
     // operators may press it at the same time, so the name is random.
     let is_for_trouble = !context.get("id").is_empty();
     let name = if is_for_trouble { generated_name() } else { String::new() };
+    let length = if is_for_trouble { "--for 2h --maintenance=false" } else { "--for 1h" };
+    let command = muster(&format!("silence create {length}")).argument("NAME");
     let name_field = Field::new("name", "Name", &name).required();
     let form = if cluster.is_empty() {
         let command =

@@ -132,7 +132,12 @@ pub(crate) fn end(
     run: &mut DryRun<'_>,
     request: &EndSilenceRequest,
 ) -> Result<Rehearsed<SilenceResult>, Status> {
-    check_registered(run, request.clusters.iter())?;
+    match check_registered(run, request.clusters.iter()) {
+        Ok(()) => {}
+        Err(status) if request.name.is_empty() => return Err(status),
+        // The silence of a deleted cluster is over, and that of the others must still end.
+        Err(status) => run.warnings.push(status.message().to_owned()),
+    }
 
     let fleet = run.after.fleet();
     let of_cluster = |id: &str| {
