@@ -22,10 +22,16 @@ route:
     # The exceptions can fire without an alert of Muster. If only some groups send theirs, add a matcher for `job`.
     # - matchers: ['replaceable!=""', 'replaceable!~"receiver|replica|retention|secret"']
     #   receiver: none
+    # Muster has decided which of its alerts belong to one page, as it does for PagerDuty.
+    - matchers: ['muster!=""', 'page!=""']
+      group_by: [severity, muster, page, restore]
+      group_interval: 1m
     # An outage fires further alerts as it lasts. Without `alertname` in the group, they are one page.
     - matchers: ['muster=""', 'alertname=~"MusterClusters(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
       group_by: [severity, job, region]
-    # Muster sets `component` if a further component fails, which needs a page of its own.
+      # The group can outlive its resolution, and the next outage then waits for this interval.
+      group_interval: 1m
+    # An alert that Muster has opened before feature level 10 has no `page`. Its end must reach the same group.
     - matchers: ['alertname=~"MusterCluster(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
       group_by: [severity, muster, region, component]
       group_interval: 1m

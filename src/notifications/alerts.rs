@@ -34,7 +34,7 @@ type Labels = BTreeMap<String, String>;
 
 /// The alerts of an incident for one receiver, which `receiver_bit` identifies in the updates.
 /// `now` is the time of the wall clock.
-pub(crate) fn of(
+pub fn of(
     incident: &Incident,
     receiver_bit: u64,
     state: &State,
@@ -54,6 +54,9 @@ pub(crate) fn of(
     let alert = |update: &IncidentUpdate| {
         let event = update.event();
         let mut labels = incident_labels(incident, event, origin);
+        if update.has_page_label {
+            labels.insert("page".to_owned(), update.page.clone());
+        }
         // Alertmanager notifies only about an alert with new labels.
         if update.has_new_trouble && incident.is_about_cluster() {
             let trouble = failed_component(event).map_or("silence", Component::name);

@@ -577,11 +577,13 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
             let mut all = incidents.of_subject(incident.kind(), &incident.subject);
             all.next_back().is_some_and(|last| last.id == incident.id)
         };
+        // Without the label of its page, an end would also resolve the next incident.
+        let has_own_labels = incident.updates.first().is_some_and(|it| it.has_page_label);
         // Only accepted alerts are repeated, because a rejected one would fail the whole request.
         incident.updates.last().is_some_and(|last| recipient.has_accepted(last))
-            && incident
-                .resolution()
-                .is_none_or(|end| now - end.time() < RESOLVED_ALERT_TIME && is_newest_of_subject())
+            && incident.resolution().is_none_or(|end| {
+                now - end.time() < RESOLVED_ALERT_TIME && (has_own_labels || is_newest_of_subject())
+            })
     });
     current.cloned().collect()
 }

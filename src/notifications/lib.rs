@@ -14,7 +14,7 @@ pub mod dispatcher;
 mod email;
 mod links;
 pub mod message;
-mod origin;
+pub mod origin;
 mod pace;
 mod packing;
 mod pagerduty;

@@ -8,7 +8,7 @@ use super::links::{ConsoleSettings, Links};
 const UNCONFIRMED_RESTORE: &str = "[unconfirmed restore]";
 
 #[derive(Debug, Default)]
-pub(crate) struct Origin {
+pub struct Origin {
     /// The ID of the installation, which a restore keeps.
     pub(crate) id: String,
     pub(crate) links: Links,

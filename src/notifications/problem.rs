@@ -126,13 +126,26 @@ impl ProblemDescription {
     /// The problem of a cluster that is down.
     pub fn of_component(component: Component) -> ProblemDescription {
         let problem = ProblemDescription::of(Kind::ClusterDown);
-        #[expect(clippy::wildcard_enum_match_arm, reason = "most components share their advice")]
+
         let advice = match component {
             Component::Registration => REGISTER_AGAIN,
             Component::Paused => RESUME,
             Component::License => FETCH_LICENSE,
             Component::OidcClient => REPAIR_CLIENT,
-            _ => CHECK_PACHD,
+            Component::Pachd => "Check that pachd is running, and read its log.",
+            Component::Database => "Check the cluster's database, and that pachd reaches it.",
+            Component::ObjectStore => {
+                "Check the cluster's object store, and pachd's credentials for it."
+            }
+            Component::ObjectStoreOrDatabase => {
+                "Check the cluster's object store and its database."
+            }
+            Component::Etcd => "Check the cluster's etcd, and that pachd reaches it.",
+            Component::Issuer => "Check that pachd reaches its issuer, and trusts its certificate.",
+            Component::EtcdOrIssuer => {
+                "Check the cluster's etcd, and that pachd reaches its issuer."
+            }
+            Component::Certificate => "Renew the certificate at the cluster's URL.",
         };
         let runbook = if component == Component::Registration {
             ProblemDescription::of(Kind::ClusterSecretRejected).runbook
@@ -277,6 +290,14 @@ pub(crate) fn failed_component(event: &FleetEvent) -> Option<Component> {
         return None;
     }
     Component::of_problem(&event.reason)
+}
+
+/// People read about the liveness of a cluster. The titles in fields for programs name its state.
+pub fn title_for_people(title: &str) -> &str {
+    match title {
+        "missing" | "lost" => "unknown",
+        other => other,
+    }
 }
 
 #[cfg(test)]

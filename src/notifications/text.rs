@@ -2,7 +2,7 @@
 //!
 //! A *notice* is an event or an update of an incident, and its *subject* is what it is about, such
 //! as a cluster. The first notices of a message are shown in full, as *details*. The others appear
-//! in *lists*, which only name their subjects after a *heading* such as `[critical] lost`.
+//! in *lists*, which only name their subjects after a *heading* such as `[critical] unknown`.
 
 use std::cmp::Reverse;
 
@@ -19,6 +19,7 @@ use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::origin::Origin;
 use super::problem::ProblemDescription;
 use super::summary::Summary;
+use crate::problem::title_for_people;
 
 /// The most notices that a message shows in full.
 pub(super) const DETAILS_MAX: usize = 5;
@@ -109,7 +110,7 @@ pub(super) fn fit(message: &Message, origin: &Origin, format: fn(&Text) -> Value
     Some(format(&Text::of(message, 0, origin)?))
 }
 
-/// Summarizes the notices in one line, such as `[critical] lost: c; [resolved] lost (2): a, b`.
+/// Summarizes the notices in one line, such as `[critical] unknown: c; [resolved] unknown (2): a, b`.
 ///
 /// Callers clip the line, so openings and escalations come first, the most severe at the front.
 /// Within a severity, *general* notices lead. They are about a region or Muster itself, and so may
@@ -147,15 +148,15 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     };
 
     let severity = severity_name(incident.severity());
-    let last_heartbeat =
-        if incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0 {
-            format!(", last heartbeat {}", format_time(incident.last_seen_us))
-        } else {
-            String::new()
-        };
+    let last_worked = match incident.last_worked() {
+        Some(time) if incident.kind() == IncidentKind::ClusterUnheard => {
+            format!(", last worked {}", format_time(time.as_micros()))
+        }
+        Some(_) | None => String::new(),
+    };
     let since = format_time(incident.opened().as_micros());
     let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
-    lines.push(format!("Incident{number} ({severity}) since {since}{last_heartbeat}"));
+    lines.push(format!("Incident{number} ({severity}) since {since}{last_worked}"));
     if incident.merged > 0 {
         lines.push(format!("Similar earlier incidents that were not sent: {}", incident.merged));
     }
@@ -220,7 +221,7 @@ pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
     }
 }
 
-/// Headings such as `[critical] lost` with their names, in the order of their first notices.
+/// Headings such as `[critical] unknown` with their names, in the order of their first notices.
 fn names_by_heading<'a>(
     notices: impl IntoIterator<Item = &'a Notice>,
 ) -> Vec<(String, Vec<String>)> {
@@ -235,7 +236,7 @@ fn names_by_heading<'a>(
     groups
 }
 
-/// Lines such as `[critical] lost (2): a, b`.
+/// Lines such as `[critical] unknown (2): a, b`.
 pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
     let mut lines = Vec::new();
     for (heading, names) in names_by_heading(notices) {
@@ -296,9 +297,9 @@ fn problem_title(notice: &Notice) -> String {
     let title = if has_own_heading(notice) {
         shorten(&Summary::of(incident).title)
     } else if notice.is_start() {
-        ProblemDescription::of_event(notice.event()).title.to_owned()
+        title_for_people(ProblemDescription::of_event(notice.event()).title).to_owned()
     } else {
-        ProblemDescription::of_event(incident.current_problem()).title.to_owned()
+        title_for_people(ProblemDescription::of_event(incident.current_problem()).title).to_owned()
     };
 
     let is_acknowledged = notice.is_start() && incident.acknowledgement().is_some();
@@ -435,18 +436,18 @@ mod tests {
         ];
         assert_eq!(
             overview(&notices),
-            "[critical] region disrupted: eu; [critical] lost: db; \
-             [warning] The license expires soon; [resolved] lost (2): a, b"
+            "[critical] region disrupted: eu; [critical] unknown: db; \
+             [warning] The license expires soon; [resolved] unknown (2): a, b"
         );
     }
 
     #[test]
     fn an_end_without_a_recovery_is_not_called_resolved() {
         let muted = ended("a", FleetEventKind::IncidentResolved, "muted");
-        assert_eq!(overview(&[muted]), "[muted] lost: a");
+        assert_eq!(overview(&[muted]), "[muted] unknown: a");
         assert_eq!(
             overview(&[ended("a", FleetEventKind::ClusterDeleted, "")]),
-            "[deleted] lost: a"
+            "[deleted] unknown: a"
         );
     }
 
@@ -461,7 +462,8 @@ mod tests {
         };
         let merged = Incident { merged: 3, ..incident(1, "a") };
         let incident = updated(merged, IncidentChange::Acknowledged, event);
-        for (at, title) in [(0, "[critical] lost, acknowledged: a"), (1, "[acknowledged] lost: a")]
+        for (at, title) in
+            [(0, "[critical] unknown, acknowledged: a"), (1, "[acknowledged] unknown: a")]
         {
             let notice = Notice::Update(Arc::clone(&incident), at);
             let text = lines(&notice, None).join("\n");
@@ -496,13 +498,13 @@ mod tests {
         let text = Text::of(&reminder, 1, &Origin::default()).unwrap();
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"
-            Muster reminder, 7 not acknowledged: [critical] lost (3): payroll, a b, X…
+            Muster reminder, 7 not acknowledged: [critical] unknown (3): payroll, a b, X…
             [critical] cluster payroll is LOST: no heartbeat for 2h00m
-            Incident 1 (critical) since 1970-01-01T00:10:00Z, last heartbeat 1970-01-01T00:01:00Z
+            Incident 1 (critical) since 1970-01-01T00:10:00Z, last worked 1970-01-01T00:01:00Z
             Labels: region=eu, tier=production, team=data
             Address: grpc://pachd.example:30650
             Next step: Check that pachd runs in the cluster and that it reaches Muster. Runbook: "MusterClusterLost". Details: muster incident describe 1
-            [critical] lost (2): a b, X… (incident 3)
+            [critical] unknown (2): a b, X… (incident 3)
             And 4 more: muster incident list
             To stop the reminders: muster incident ack ID"#]]
         .assert_eq(&regex_lite::Regex::new("x{50,}").unwrap().replace_all(&lines, "X"));

@@ -80,6 +80,7 @@ impl ClockReset {
 
     fn incident(self, incident: &mut Incident) {
         incident.set_last_seen(self.past_if_any(incident.last_seen()));
+        incident.set_outage_start(self.past_if_any(incident.outage_start()));
         incident.set_calm_since(self.past_if_any(incident.calm_since()));
         let events = incident.updates.iter_mut().filter_map(|it| it.event.as_mut());
         events.for_each(|event| event.set_time(self.past(event.time())));

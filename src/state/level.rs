@@ -148,6 +148,14 @@ pub enum Feature {
     OwnSilencesEnd,
     /// A repeated request is recognized before it is planned, and gets its first response.
     PlannedRequests,
+    /// An outage lasts from when its cluster last worked, and a restart of Muster is none.
+    WholeOutages,
+    /// After a silence, only a new failed heartbeat pages.
+    FreshEvidence,
+    /// A disruption escalates when most of its clusters have another trouble.
+    ChangingDisruptions,
+    /// Alerts for Alertmanager have the key of their page as a label.
+    PageLabels,
 }
 
 impl Feature {
@@ -207,7 +215,13 @@ impl Feature {
             | Self::AuditClasses
             | Self::IndependentSilences
             | Self::OneTimeCodes => 9,
-            Self::RolloutRevisions | Self::OwnSilencesEnd | Self::PlannedRequests => 10,
+            Self::RolloutRevisions
+            | Self::OwnSilencesEnd
+            | Self::PlannedRequests
+            | Self::WholeOutages
+            | Self::FreshEvidence
+            | Self::ChangingDisruptions
+            | Self::PageLabels => 10,
         }
     }
 }

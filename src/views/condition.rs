@@ -2,6 +2,7 @@
 
 use muster_log::FleetEventKind;
 use muster_notifications::problem::ProblemDescription;
+pub use muster_notifications::problem::title_for_people;
 use muster_proto::v1::{
     ClusterState, DescribeResponse, FleetCluster, FleetIncident, Liveness, LivenessCount,
 };
@@ -62,7 +63,7 @@ pub fn describe(cluster: &FleetCluster, now: Option<Timestamp>) -> Condition {
             ..up
         },
         Liveness::Unknown => Condition {
-            summary: format!("unknown: no heartbeat{age}"),
+            summary: format!("unknown: no heartbeat{age}{}", earlier_start(cluster, now)),
             start: since.map(|time| ("silent since", time)),
             cause: absence_cause(cluster),
             next_step: Some(if cluster.unobserved {
@@ -91,6 +92,12 @@ impl Condition {
             None => self.summary.clone(),
         }
     }
+}
+
+/// Follows the age of an absence, if the cluster was down before it.
+fn earlier_start(cluster: &FleetCluster, now: Option<Timestamp>) -> String {
+    let start = cluster.outage_start.filter(|start| Some(*start) != cluster.liveness_since);
+    time_between(start, now).map(|age| format!(", last worked {age} ago")).unwrap_or_default()
 }
 
 fn absence_cause(cluster: &FleetCluster) -> String {
@@ -132,8 +139,11 @@ pub fn is_outage_alert(alert: &str) -> bool {
 
 /// The title of an incident, with the liveness if it is an open outage. Released titles name the state.
 pub fn incident_title(incident: &FleetIncident) -> String {
-    if incident.resolved_at.is_some() || !is_outage_alert(&incident.alert) {
+    if !is_outage_alert(&incident.alert) {
         return incident.title.clone();
+    }
+    if incident.resolved_at.is_some() {
+        return format!("{}: {}", incident.subject, title_for_people(&incident.problem));
     }
     let liveness = if incident.works_again {
         "up again"

@@ -238,7 +238,7 @@ def add_receivers(group, monitoring):
 def both_sources(group, monitoring, processes):
     add_receivers(group, monitoring)
     lose_cluster(group, monitoring, processes)
-    monitoring.wait("[FIRING:1] MusterClusterLost", f"Muster: [critical] lost: {CLUSTER}")
+    monitoring.wait("[FIRING:1] MusterClusterLost", f"Muster: [critical] unknown: {CLUSTER}")
     leader = lose_majority(group, monitoring)
     monitoring.wait("[FIRING:1] MusterReplicaUnreachable", f"Muster: [warning] Replica r{leader} is unreachable")
     group.restart(leader)
@@ -254,17 +254,17 @@ def both_sources(group, monitoring, processes):
     ends = ["[RESOLVED] MusterClusterMissing", "[RESOLVED] MusterClusterLost"]
     recover_cluster(group, monitoring, processes, earlier, ends)
 
-    monitoring.wait(f"Muster: [resolved] lost: {CLUSTER}")
+    monitoring.wait(f"Muster: [resolved] unknown: {CLUSTER}")
     # On a slow machine, the outage is long enough for Muster to report its end.
     assert [subject for subject in monitoring.subjects() if "lost the majority" not in subject] == [
-        f"Muster: [warning] missing: {CLUSTER}",
-        f"Muster: [critical] lost: {CLUSTER}",
+        f"Muster: [warning] unknown: {CLUSTER}",
+        f"Muster: [critical] unknown: {CLUSTER}",
         f"Muster: [warning] Replica r{leader} is unreachable",
         f"Muster: [resolved] Replica r{leader} is unreachable",
-        f"Muster: [resolved] lost: {CLUSTER}",
+        f"Muster: [resolved] unknown: {CLUSTER}",
     ], monitoring.subjects()
     loss = monitoring.mail.inbox(OFFICE)[1].get_content()
-    for part in (f"cluster {CLUSTER} is LOST", "last heartbeat", "tier=production", "Address: grpc://", "Next step:"):
+    for part in (f"cluster {CLUSTER} is LOST", "last worked", "tier=production", "Address: grpc://", "Next step:"):
         assert part in loss, loss
 
 

@@ -1,4 +1,4 @@
-"""A real Alertmanager sends every start and every end: routes.py [CONFIGURATION]
+"""A real Alertmanager sends every start and every end: routes.py MUSTER-CHAOS [CONFIGURATION]
 
 Uses deploy/monitoring/alertmanager.yml by default, with shorter times. Needs prometheus-alertmanager.
 """
@@ -33,6 +33,7 @@ class Webhook(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.pages.add(message["groupKey"])
+        self.server.messages.append(message)
         self.server.alerts += message["alerts"]
         self.send_response(200)
         self.end_headers()
@@ -46,6 +47,7 @@ class Alertmanager:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-routes-")))
         self.webhook = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), Webhook))
         self.webhook.alerts = []
+        self.webhook.messages = []
         self.webhook.pages = set()
         threading.Thread(target=self.webhook.serve_forever).start()
         stack.callback(self.webhook.shutdown)
@@ -83,7 +85,8 @@ class Alertmanager:
             request(self.url, [{"labels": it, **times} for it in alerts])
             return all(self.last_sent(it) == status for it in alerts)
 
-        until(f"{status}: {alerts}", is_known)
+        if alerts:
+            until(f"{status}: {alerts}", is_known)
 
     def start(self, *alerts):
         self.send("firing", alerts)
@@ -159,6 +162,32 @@ def the_optional_route_drops_only_duplicates(manager):
     )
 
 
+def pages_of(messages):
+    """The clusters of each page. A group is one page until it is resolved, as at PagerDuty."""
+    pages, open_pages = [], {}
+    for message in messages:
+        if message["status"] == "resolved":
+            pages.append(sorted(open_pages.pop(message["groupKey"])))
+        else:
+            clusters = (it["labels"].get("cluster_id", "") for it in message["alerts"])
+            open_pages.setdefault(message["groupKey"], set()).update(clusters)
+    assert not open_pages, open_pages
+    return pages
+
+
+def simulated_outages_page_as_at_pagerduty(manager):
+    # The last seed is a large fleet with disruptions.
+    for seed in ("1", "2", "5"):
+        history = json.loads(subprocess.check_output([sys.argv[1], "outages", "--alerts", "--from", seed]))
+        manager.webhook.messages.clear()
+        for step in history["steps"]:
+            manager.start(*(it["labels"] | {"muster": seed} for it in step if it["is_open"]))
+            manager.end(*(it["labels"] | {"muster": seed} for it in step if not it["is_open"]))
+
+        pages = pages_of(manager.webhook.messages)
+        assert pages and sorted(pages) == sorted(history["pages"]), (seed, pages, history["pages"])
+
+
 def run(scenario, configuration):
     with contextlib.ExitStack() as stack:
         scenario(Alertmanager(configuration, stack))
@@ -166,11 +195,12 @@ def run(scenario, configuration):
 
 
 def main():
-    configuration = pathlib.Path(sys.argv[1] if sys.argv[1:] else FILES / "alertmanager.yml").read_text()
+    configuration = pathlib.Path(sys.argv[2] if sys.argv[2:] else FILES / "alertmanager.yml").read_text()
     run(lost_disrupted_recovered_lost_again, configuration)
     run(lost_recovered_missing_again, configuration)
     run(rules_end_and_start_beside_other_alerts, configuration)
     run(one_outage_is_one_page_and_a_further_component_is_another, configuration)
+    run(simulated_outages_page_as_at_pagerduty, configuration)
     run(the_optional_route_drops_only_duplicates, replaced(configuration, ONLY_MUSTER))
 
 

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::error_reason::ErrorReason;
-use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
+use muster_log::{
+    AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentKind, IncidentUpdate,
+    ReceiverRecord, Severity,
+};
 use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
 use muster_notifications::problem::ProblemDescription;
@@ -20,8 +23,11 @@ use muster_replica::health::Concern;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_state::events::severity_name;
+use muster_state::fleet::Cluster;
+use muster_state::fleet::health::timeline::Liveness;
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
 use muster_state::level::Feature;
+use muster_state::monitoring::sentences::downtime_cause;
 use muster_state::notifications::bit_of;
 use muster_state::{LogTime, State};
 use muster_views::shell::quote;
@@ -85,7 +91,7 @@ impl incident_server::Incident for IncidentService {
                 incident,
                 now,
             )),
-            timeline: incident.updates.iter().map(|it| timeline_entry(incident, it)).collect(),
+            timeline: timeline(incident, cluster),
             deliveries: state.receivers().iter().filter_map(|it| delivery(incident, it)).collect(),
             time: now.to_proto(),
         };
@@ -242,7 +248,7 @@ fn incident_message(
         address: incident.address.clone(),
         labels: incident.labels.iter().map(|it| (it.key.clone(), it.value.clone())).collect(),
         reported_labels: incident.reported_labels.clone(),
-        last_seen: LogTime::from_micros(incident.last_seen_us).to_proto(),
+        last_seen: incident.last_worked().and_then(LogTime::to_proto),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
             time: it.time().to_proto(),
@@ -283,6 +289,54 @@ fn page_and_command(about: &About) -> (String, String) {
         About::Part(Concern::License, _) => fixed("license", "license describe"),
         About::Part(Concern::PublicAddress, _) => fixed("checklist", "doctor"),
     }
+}
+
+/// The updates of an incident, with the recoveries and relapses of its cluster in between.
+fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimelineEntry> {
+    let updates = incident.updates.iter();
+    let mut entries: Vec<_> =
+        updates.map(|it| (it.event().time(), timeline_entry(incident, it))).collect();
+
+    let resolved = incident.resolution().map_or(LogTime::MAX, FleetEvent::time);
+    let mut add = |time: LogTime, change: &str, kind: FleetEventKind, text: &str| {
+        if time <= incident.opened() || time >= resolved {
+            return;
+        }
+        let event = FleetEvent {
+            kind: kind.into(),
+            subject: incident.subject.clone(),
+            incident: incident.id,
+            ..FleetEvent::default()
+        };
+        let mut event = event_message(&event.with_time(time));
+        event.message = format!("cluster {} {text}", incident.subject);
+        entries
+            .push((time, IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }));
+    };
+
+    let cluster = cluster.filter(|_| incident.kind() == IncidentKind::ClusterUnheard);
+    for periods in cluster.into_iter().flat_map(|it| it.health.timeline().outages()) {
+        let Some(first) = periods.iter().find(|it| Liveness::of(it) != Liveness::Excused) else {
+            continue;
+        };
+        let (kind, liveness) = if Liveness::of(first).is_unknown() {
+            (FleetEventKind::ClusterLate, "unknown")
+        } else {
+            (FleetEventKind::ClusterDown, "down")
+        };
+        add(
+            first.start(),
+            "relapsed",
+            kind,
+            &format!("is {liveness} again: {}", downtime_cause(first)),
+        );
+        if let Some(end) = periods.last().and_then(muster_log::Downtime::end) {
+            add(end, "recovered", FleetEventKind::ClusterRecovered, "works again");
+        }
+    }
+
+    entries.sort_by_key(|(time, _)| *time);
+    entries.into_iter().map(|(_, entry)| entry).collect()
 }
 
 fn timeline_entry(incident: &Incident, update: &IncidentUpdate) -> IncidentTimelineEntry {

@@ -4,8 +4,8 @@ use muster_proto::v1::{
     DescribeIncidentResponse, FleetCluster, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
     ListIncidentsResponse,
 };
-use muster_text::format_duration;
-use muster_text::shorten;
+use muster_text::{format_duration, shorten};
+use muster_views::condition::title_for_people;
 use muster_views::condition::{incident_step, is_outage_alert};
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
@@ -42,12 +42,12 @@ fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
     // The title of an incident about Muster names its subject. An earlier release sends no title.
     let (problem, subject) = if incident.works_again {
         (
-            format!("works again (was {})", incident.problem),
+            format!("works again (was {})", title_for_people(&incident.problem)),
             shorten::with_ellipsis(&incident.subject, SUBJECT_CHARS_MAX).into_owned(),
         )
     } else if is_about_cluster(incident) || incident.title.is_empty() {
         (
-            incident.problem.clone(),
+            title_for_people(&incident.problem).to_owned(),
             shorten::with_ellipsis(&incident.subject, SUBJECT_CHARS_MAX).into_owned(),
         )
     } else {

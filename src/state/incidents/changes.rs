@@ -190,6 +190,7 @@ impl IncidentHandler<'_> {
                 event_id(&event)
             };
         }
+        update.has_page_label = update.is_start() && self.entry.has(Feature::PageLabels);
         if mutant!(EndUnsent) && change == IncidentChange::Resolved {
             update.pending = 0;
         }

@@ -25,7 +25,9 @@ pub fn silent_since(problem: &FleetEvent) -> Option<LogTime> {
     {
         return None;
     }
-    (problem.time() - problem.duration()).known()
+    // Before feature level 10, the duration is that of the absence.
+    let absence = if problem.absence().is_zero() { problem.duration() } else { problem.absence() };
+    (problem.time() - absence).known()
 }
 
 pub trait UpdateExt {
@@ -74,6 +76,9 @@ pub trait IncidentExt {
 
     fn opened(&self) -> LogTime;
 
+    /// The last good heartbeat before the incident of a cluster.
+    fn last_worked(&self) -> Option<LogTime>;
+
     /// The last acknowledgement, unless the severity has increased or a new trouble has appeared since.
     fn acknowledgement(&self) -> Option<&FleetEvent>;
 
@@ -109,6 +114,10 @@ impl IncidentExt for Incident {
 
     fn opened(&self) -> LogTime {
         self.updates.first().map_or(LogTime::NEVER, |it| it.event().time())
+    }
+
+    fn last_worked(&self) -> Option<LogTime> {
+        self.last_seen().into_iter().chain(self.outage_start()).min()
     }
 
     fn acknowledgement(&self) -> Option<&FleetEvent> {

@@ -179,6 +179,14 @@ impl Incidents {
         }
     }
 
+    /// Notes when the outage of a cluster's open incident began. A relapse belongs to the same outage.
+    pub(crate) fn note_outage_start(&mut self, cluster: &str, start: LogTime) {
+        let Some(incident) = self.find_open(IncidentKind::ClusterUnheard, cluster) else { return };
+        if incident.outage_start().is_none() && start <= incident.opened() {
+            self.change(incident.id, |incident| incident.set_outage_start(start));
+        }
+    }
+
     /// Notes that receivers know about these troubles of an incident's cluster.
     pub(crate) fn add_troubles<'a>(&mut self, id: u64, names: impl IntoIterator<Item = &'a str>) {
         self.change(id, |incident| {

@@ -64,7 +64,7 @@ pub struct Monitoring {
     /// Ordered by region.
     pub(crate) disconnected_regions: Vec<log::Disruption>,
     /// Oldest first.
-    absent_majorities: Vec<log::AbsentMajority>,
+    pub(crate) absent_majorities: Vec<log::AbsentMajority>,
     pub(crate) level2: Level2Alerts,
 }
 

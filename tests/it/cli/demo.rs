@@ -49,11 +49,11 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
     assert!(!shown.contains("ClusterRestarting"), "{shown}");
     let mut rest = shown.as_str();
     for text in [
-        "gets: Muster: [critical] lost: demo-0\n",
+        "gets: Muster: [critical] unknown: demo-0\n",
         "| Next step: ",
         "muster incident ack ",
-        "gets: Muster: [acknowledged] lost: demo-0\n",
-        "gets: Muster: [resolved] lost: demo-0\n",
+        "gets: Muster: [acknowledged] unknown: demo-0\n",
+        "gets: Muster: [resolved] unknown: demo-0\n",
         "the receiver of --notify has accepted all notifications\n",
         "with stand-ins for pachd",
         "muster cluster enrollment-token create --cluster lab-eu ",
@@ -94,7 +94,7 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
         .unwrap();
 
     wait_for("muster-0 was killed");
-    wait_for("[critical] lost: demo-0");
+    wait_for("[critical] unknown: demo-0");
     demo.signal("-INT");
     assert!(demo.0.wait().success());
     wait_for("warning: the demo's incident is not resolved");
@@ -179,7 +179,7 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
 
     let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
     assert!(shown.contains(failure), "{shown}");
-    assert!(shown.contains("[resolved] lost: demo-0"), "{shown}");
+    assert!(shown.contains("[resolved] unknown: demo-0"), "{shown}");
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
     assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
     assert!(!run("muster receiver list").contains("demo"));

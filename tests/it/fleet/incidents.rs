@@ -199,11 +199,11 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     wait_recorded();
     assert!(set(&old.url).ends_with("\nno setting changes\n"));
     assert!(set(&new.url).contains("open incidents are sent again (1)"));
-    let start = wait_for(&new, "Muster: [critical] lost, acknowledged: payroll");
+    let start = wait_for(&new, "Muster: [critical] unknown, acknowledged: payroll");
     assert!(start.contains("Acknowledged: Kim is on it"), "{start}");
 
     cli.ok(&["cluster", "update", "payroll", "--mute"]);
-    wait_for(&new, "Muster: [muted] lost: payroll");
+    wait_for(&new, "Muster: [muted] unknown: payroll");
     cli.ok(&["cluster", "update", "payroll", "--unmute"]);
     wait::until("the new incident at the receiver", || {
         let listed = json(&cli, &["receiver", "list"]);

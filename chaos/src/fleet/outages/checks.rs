@@ -4,7 +4,9 @@
 
 use std::ops::Range;
 
+use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::State;
+use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
 
 use super::pager::{Page, Pager};
 use super::run::{INTERVAL, Outcome, RECONNECT, log_time};
@@ -47,6 +49,7 @@ pub(super) fn violations(world: &World, Outcome { state, pager }: &Outcome) -> V
                 check.has_no_false_page(),
                 check.pages_once_for_each_outage(),
                 check.availability(),
+                check.announces_true_durations(),
             ];
             for violation in results.into_iter().filter_map(Result::err) {
                 let Story { name, episodes, .. } = story;
@@ -298,6 +301,42 @@ impl StoryCheck<'_> {
         Ok(())
     }
 
+    /// Each duration in a notification counts from the start of an outage, and that of a recovery
+    /// until its end. A heartbeat shows each of the two up to one interval off.
+    fn announces_true_durations(&self) -> Result<(), String> {
+        let troubles = self.times_of(|_| true);
+        let slack = INTERVAL + EVALUATION + self.blind_time();
+        let second = |time: muster_state::LogTime| (time - log_time(0)).as_secs();
+
+        let incidents =
+            self.state.incidents().of_subject(IncidentKind::ClusterUnheard, &self.cluster.id);
+        for incident in incidents.filter(|it| self.story.chapter.contains(&second(it.opened()))) {
+            for update in &incident.updates {
+                let event = update.event();
+                let end = if update.is_start() {
+                    event.time()
+                } else if event.kind() == FleetEventKind::ClusterRecovered {
+                    incident.calm_since().unwrap_or(event.time())
+                } else {
+                    continue;
+                };
+
+                let start = second(end - event.duration());
+                let has_true_start = troubles.iter().any(|it| it.start.abs_diff(start) <= slack);
+                let has_true_end = update.is_start()
+                    || troubles.iter().any(|it| it.end.abs_diff(second(end)) <= slack);
+                if !has_true_start || !has_true_end {
+                    return Err(format!(
+                        "wrong duration: {:?} from {start} to {}",
+                        event.kind(),
+                        second(end)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn availability(&self) -> Result<(), String> {
         let Some(stored) = self.state.fleet().get(&self.cluster.id) else { return Ok(()) };
         let chapter = &self.story.chapter;
@@ -327,8 +366,13 @@ impl StoryCheck<'_> {
             "too little is up",
         )?;
         require(excused <= self.blind_time(), "too much is excused")?;
-        if self.story.maintenance.is_some() {
-            return require(self.has_outage_of_muster() || down + silent == 0, "it was planned");
+        if let Some(maintenance) = &self.story.maintenance {
+            let overrun = length(&faults)
+                .saturating_sub(faults.iter().map(|it| overlap(it, maintenance)).sum());
+            return require(
+                self.has_outage_of_muster() || down + silent <= overrun,
+                "it was planned",
+            );
         }
 
         let outages = self.times_of(|fault| !is_absence(fault));

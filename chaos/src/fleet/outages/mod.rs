@@ -4,6 +4,7 @@
 //! the guarantees of the manual. The checks read only the ground truth, the model of the `pager`, and
 //! the availability.
 
+mod alertmanager;
 mod checks;
 mod histories;
 mod pager;
@@ -34,6 +35,9 @@ pub(crate) struct OutagesArgs {
     /// Instead of checking anything, print the metrics of the first seed for every 30 seconds.
     #[arg(long)]
     metrics: bool,
+    /// Instead of checking anything, print the alerts and the pages of the first seed.
+    #[arg(long)]
+    alerts: bool,
 }
 
 /// The violated guarantees.
@@ -43,6 +47,10 @@ fn run_seed(seed: u64, level: u32) -> Vec<String> {
 }
 
 pub(crate) fn run(args: &OutagesArgs) -> TestResult {
+    if args.alerts {
+        alertmanager::print(args.from, args.level);
+        return TestResult::Passed;
+    }
     if args.metrics {
         scrapes::print(args.from, args.level);
         return TestResult::Passed;

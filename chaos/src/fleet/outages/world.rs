@@ -11,6 +11,8 @@ pub(super) const MINUTE: u64 = 60;
 /// Each story has a chapter of this length to itself, and is over well before the chapter ends.
 const CHAPTER: u64 = 100 * MINUTE;
 const CHAPTERS: u64 = 3;
+/// By how much planned work can outlast its silence without a page.
+const OVERRUN: u64 = 45;
 /// A fleet of this size can be disrupted.
 const LARGE_FLEET: usize = 12;
 /// In some large fleets, this majority is not in production.
@@ -84,7 +86,7 @@ impl Engineer {
     }
 }
 
-/// A chapter in which all clusters have one trouble for long enough to page.
+/// A time in which all clusters have one trouble for long enough to page.
 #[derive(Clone, Debug)]
 pub(super) struct CommonCause {
     pub(super) chapter: Range<u64>,
@@ -179,17 +181,35 @@ impl World {
             }
         }
 
-        self.add_night(rng);
+        self.add_second_symptom(rng);
+        self.add_night(rng, Fault::Broken(Component::ObjectStore), 8 * MINUTE);
+        self.add_night(rng, Fault::AgentDead, 140);
     }
 
-    /// The development clusters are switched off, and then the bucket of the last cluster fails.
-    fn add_night(&mut self, rng: &mut SeededRng) {
+    /// The common database fails, and then every pachd crashes or every node dies.
+    fn add_second_symptom(&mut self, rng: &mut SeededRng) {
+        let mut story = self.next_fleet_story("second symptom", CRASHED, 14 * MINUTE);
+        let start = story.chapter.start + MINUTE;
+        let change = start + 7 * MINUTE;
+        let second = if rng.coin() { CRASHED } else { Fault::NodeDead };
+        story.episodes = vec![
+            Episode { time: start..change, fault: Fault::Broken(Component::Database) },
+            Episode { time: change..change + 7 * MINUTE, fault: second },
+        ];
+        self.add_to_all(&story);
+
+        for (episode, chapter) in
+            story.episodes.into_iter().zip([start..change, change..story.chapter.end])
+        {
+            self.common_causes.push(CommonCause { chapter, episode });
+        }
+    }
+
+    /// The development clusters are switched off, and then the last cluster has a fault.
+    fn add_night(&mut self, rng: &mut SeededRng, fault: Fault, length: u64) {
         let night = self.next_fleet_story("night", Fault::NodeDead, 16 * MINUTE);
         let start = night.chapter.start + MINUTE + rng.between(30, 5 * MINUTE);
-        let mut failure = Some(Episode {
-            time: start..start + 8 * MINUTE,
-            fault: Fault::Broken(Component::ObjectStore),
-        });
+        let mut failure = Some(Episode { time: start..start + length, fault });
         for cluster in self.clusters.iter_mut().rev() {
             let mut story = night.clone();
             if cluster.is_production {
@@ -275,7 +295,7 @@ impl Story {
         let mut components = COMPONENTS;
         rng.shuffle(&mut components);
         let [first, second, ..] = components.map(Fault::Broken);
-        let kind = rng.below(14);
+        let kind = rng.below(17);
 
         let mut story = Writer { rng, now: start, episodes: Vec::new() };
         let mut maintenance = None;
@@ -341,6 +361,23 @@ impl Story {
                 story.fail(first, 5 * MINUTE, 8 * MINUTE);
                 story.fail(Fault::NodeDead, 5 * MINUTE, 20 * MINUTE);
                 "down, then dead"
+            }
+            13 => {
+                story.fail(Fault::NodeDead, 11 * MINUTE, 14 * MINUTE);
+                story.fail(CRASHED, 30, 2 * MINUTE);
+                "agent returns before pachd"
+            }
+            14 => {
+                story.fail(first, 5 * MINUTE, 8 * MINUTE);
+                story.fail(Fault::NodeDead, 80, 100);
+                story.fail(first, MINUTE, 3 * MINUTE);
+                "gap in an outage"
+            }
+            15 => {
+                story.work(10, MINUTE);
+                story.fail(first, 5 * MINUTE, 9 * MINUTE);
+                maintenance = Some(start..story.now - OVERRUN);
+                "short overrun"
             }
             _ => {
                 story.work(10, 2 * MINUTE);

@@ -60,6 +60,7 @@ pub(crate) fn fleet_cluster(
     let liveness = evaluator.liveness(cluster, now);
     FleetCluster {
         liveness: liveness_message(cluster, liveness).into(),
+        outage_start: state.evaluator().outage_start(cluster).and_then(LogTime::to_proto),
         liveness_since: liveness_since(state, cluster, liveness).and_then(LogTime::to_proto),
         recovered: outage_phase(cluster, liveness_message(cluster, liveness))
             == OutagePhase::Recovered,

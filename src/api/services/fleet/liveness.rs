@@ -36,7 +36,7 @@ pub(super) fn liveness_since(
 ) -> Option<LogTime> {
     let timeline = cluster.health.timeline();
     match liveness {
-        Liveness::Down(_) => timeline.down_since(),
+        Liveness::Down(_) => state.evaluator().outage_start(cluster),
         Liveness::Absent | Liveness::Excused => state.evaluator().last_report(cluster).known(),
         Liveness::Up => {
             timeline.periods.iter().rfind(|it| Liveness::of(it) != Liveness::Excused)?.end()

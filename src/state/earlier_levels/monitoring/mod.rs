@@ -4,3 +4,4 @@ pub(crate) mod level2;
 pub(super) mod level7;
 pub(crate) mod level8;
 mod level9;
+mod level9_disruption;

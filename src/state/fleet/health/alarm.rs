@@ -63,10 +63,12 @@ pub(crate) struct Alarm {
     /// The last trouble that has lasted long enough.
     pub(crate) trouble: Trouble,
     pub(crate) stage: Stage,
-    /// The cluster is not silenced.
+    /// The alarm has an incident, because no silence holds it back.
     pub(crate) is_watched: bool,
     /// The cluster has been up since its outage was last confirmed.
     pub(crate) has_recovered: bool,
+    /// The end of a silence, for as long as the alarm waits for a failed heartbeat after it.
+    pub(crate) silence_ended: Option<LogTime>,
 }
 
 impl Alarm {
@@ -76,12 +78,23 @@ impl Alarm {
             Some(known) => {
                 Alarm { trouble, stage: known.stage.max(stage), has_recovered: false, ..known }
             }
-            None => Alarm { trouble, stage, is_watched: false, has_recovered: false },
+            None => Alarm {
+                trouble,
+                stage,
+                is_watched: false,
+                has_recovered: false,
+                silence_ended: None,
+            },
         }
     }
 
     pub(crate) fn is_confirmed(self) -> bool {
         self.stage >= Stage::Confirmed
+    }
+
+    /// Whether a confirmed outage has an open incident.
+    pub(crate) fn is_paging(self) -> bool {
+        self.is_confirmed() && self.is_watched
     }
 
     pub(crate) fn severity(self, tier: &str) -> Severity {
@@ -100,6 +113,7 @@ impl Alarm {
             stage,
             is_watched: record.is_watched,
             has_recovered: record.has_recovered,
+            silence_ended: record.silence_ended(),
         }
     }
 
@@ -111,7 +125,9 @@ impl Alarm {
             is_intermittent: self.stage >= Stage::Intermittent,
             is_watched: self.is_watched,
             has_recovered: self.has_recovered,
+            ..log::Alarm::default()
         }
+        .with_silence_ended(self.silence_ended)
     }
 }
 

@@ -113,16 +113,12 @@ impl Timeline {
         self.periods.last().filter(|period| period.end().is_none())
     }
 
-    /// When the current outage began, even if its component has changed or a maintenance has started.
-    pub fn down_since(&self) -> Option<LogTime> {
-        let mut since = None;
-        for period in self.periods.iter().rev() {
-            if period.end() != since || !matches!(Liveness::of(period), Liveness::Down(_)) {
-                break;
-            }
-            since = Some(period.start());
-        }
-        since
+    /// The times in which the cluster did not work, oldest first. Each consists of adjacent periods.
+    pub fn outages(&self) -> impl DoubleEndedIterator<Item = &[Downtime]> {
+        let runs = self.periods.chunk_by(|earlier, later| {
+            earlier.end() == Some(later.start()) && earlier.cause() != DowntimeCause::NotStarted
+        });
+        runs.filter(|run| run.iter().any(|period| period.cause() != DowntimeCause::NotStarted))
     }
 
     pub fn liveness(&self) -> Liveness {

@@ -1,16 +1,20 @@
 //! Regions, or the whole fleet, in which most clusters have trouble at the same time. They probably have
 //! one cause, such as the network to this server or their common issuer. The clusters still get their own
-//! incidents. Those with the *common trouble* share the page of the disruption.
+//! incidents. Those with the *common trouble* share the page of the disruption. When most of them confirm
+//! another trouble, they share a new page.
 //!
 //! A disruption needs about three minutes of trouble, so that restarting all clusters or all agents
 //! notifies nobody. Reported failures start it when the outage of one cluster is confirmed. Absences start it
 //! when most clusters have been absent for as long as a confirmation takes.
 
-use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
+use muster_log::{
+    AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, IncidentUpdate, Severity,
+};
 
 use super::majority::{Scope, Share, disruption_severity};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
+use crate::incidents::changes::Start;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
 use crate::level::Feature;
 use crate::monitoring::muster_health::disconnection::region_event;
@@ -45,37 +49,62 @@ impl Monitor<'_> {
         }
     }
 
-    /// Starts or escalates a disruption, if most clusters share the outage that has just been confirmed.
-    pub(crate) fn disrupt_by_outage(&mut self, id: &str, trouble: Trouble) {
+    /// Starts or escalates a disruption, if most clusters share the trouble that one has just confirmed.
+    /// `known` is the trouble that this cluster had confirmed before.
+    pub(crate) fn disrupt_by_outage(&mut self, id: &str, known: Option<Trouble>, trouble: Trouble) {
+        if !self.entry.has(Feature::ChangingDisruptions) {
+            return self.disrupt_by_outage_at_level_9(id, known, trouble);
+        }
+        if known == Some(trouble) {
+            return;
+        }
         let Some((_, cluster)) = self.fleet.get_shared(id) else { return };
         let severity = disruption_severity(cluster.tier());
         let shares = self.fleet.shares();
 
         for scope in Scope::around(cluster.region()) {
             let share = shares.get(&scope).copied().unwrap_or_default();
-            if let Some(open) = self.disruption(&scope) {
-                if self.is_part_of(open, &cluster, trouble) {
-                    let problem = open.problem().reason.clone();
-                    self.raise_disruption(&scope, share, severity, problem);
-                }
-            } else if share.can_start_disruption()
-                && share.failing.clusters > share.absent.clusters
-                && !self.is_covered_by_fleet(&scope)
-            {
-                let problem = self.fleet.most_common_problem(scope.region());
-                if !problem.is_empty() && Trouble::of_problem(&problem).resembles(trouble) {
-                    self.raise_disruption(&scope, share, severity, problem);
-                }
+            if let Some(problem) = self.shared_problem(&scope, share, &cluster, trouble) {
+                self.raise_disruption(&scope, share, severity, problem);
             }
         }
     }
 
-    fn disruption(&self, scope: &Scope) -> Option<&Incident> {
+    /// The problem that a disruption should quote, if the trouble of this cluster is a common one.
+    fn shared_problem(
+        &self,
+        scope: &Scope,
+        share: Share,
+        cluster: &Cluster,
+        trouble: Trouble,
+    ) -> Option<String> {
+        let open = self.disruption(scope);
+        if let Some(open) = open
+            && let Some(start) = starts_about(open, trouble).next()
+        {
+            return self.is_part_of(open, cluster, trouble).then(|| start.event().reason.clone());
+        }
+        if !share.can_start_disruption() || self.is_covered_by_fleet(scope) {
+            return None;
+        }
+
+        if trouble == Trouble::Absence {
+            // Absences start a disruption only through `observe_absent_majority`.
+            return (open.is_some() && share.is_mostly_absent()).then(String::new);
+        }
+        if share.failing.clusters <= share.absent.clusters {
+            return None;
+        }
+        let problem = self.fleet.most_common_problem(scope.region());
+        Trouble::of_problem(&problem).resembles(trouble).then_some(problem)
+    }
+
+    pub(crate) fn disruption(&self, scope: &Scope) -> Option<&Incident> {
         self.incidents.find_open(scope.incident_kind(), scope.subject()).map(AsRef::as_ref)
     }
 
     /// A region gets no disruption while the fleet has one, or is about to get one.
-    fn is_covered_by_fleet(&self, scope: &Scope) -> bool {
+    pub(crate) fn is_covered_by_fleet(&self, scope: &Scope) -> bool {
         let is_imminent =
             self.monitoring.absent_majority(&Scope::Fleet).is_some_and(|it| !it.is_announced);
         *scope != Scope::Fleet && (is_imminent || self.disruption(&Scope::Fleet).is_some())
@@ -102,16 +131,35 @@ impl Monitor<'_> {
             return;
         }
 
+        self.announce_absence(scope, share);
+    }
+
+    fn announce_absence(&mut self, scope: &Scope, share: Share) {
+        if !self.entry.has(Feature::ChangingDisruptions) {
+            return self.announce_absence_at_level_9(scope, share);
+        }
+        // An agent in production may only be restarting. The next minutes decide the severity.
+        let severity = share.absent.severity;
+        if severity == Severity::Critical
+            && !self.evaluator().has_critical_absence(self.fleet, scope)
+        {
+            return;
+        }
+
         for majority in &mut self.monitoring.absent_majorities {
             majority.is_announced |= majority.region.as_deref() == scope.region();
         }
-        if self.disruption(scope).is_some_and(|open| open.severity() == share.absent.severity) {
+        let is_relapse = self.disruption(scope).is_some_and(|open| {
+            open.severity() == severity && starts_about(open, Trouble::Absence).next().is_some()
+        });
+        if is_relapse {
             self.incidents.note_relapse(scope.incident_kind(), scope.subject());
         }
-        self.raise_disruption(scope, share, share.absent.severity, String::new());
+        self.raise_disruption(scope, share, severity, String::new());
     }
 
-    /// Opens the incident, or raises its severity. `problem` is empty if the clusters are absent.
+    /// Opens the incident, or escalates it for a higher severity or another trouble.
+    /// `problem` is empty if the clusters are absent.
     fn raise_disruption(
         &mut self,
         scope: &Scope,
@@ -119,16 +167,24 @@ impl Monitor<'_> {
         severity: Severity,
         problem: String,
     ) {
-        if self.disruption(scope).is_some_and(|open| open.severity() >= severity) {
-            return;
+        let mut has_new_trouble = false;
+        if let Some(open) = self.disruption(scope) {
+            has_new_trouble = starts_about(open, Trouble::of_problem(&problem)).next().is_none();
+            let is_news =
+                severity > open.severity() || (severity == open.severity() && has_new_trouble);
+            if !is_news {
+                return;
+            }
         }
+
         let kind = match scope {
             Scope::Fleet => FleetEventKind::FleetDisrupted,
             Scope::Region(_) => FleetEventKind::RegionDisrupted,
         };
         let event =
             FleetEvent { reason: problem, ..disruption_event(kind, severity, scope, share) };
-        self.incident_handler().raise(scope.incident_kind(), scope.subject(), event, None);
+        let start = Start { cluster: None, has_new_trouble, shared_page: None };
+        self.incident_handler().raise_again(scope.incident_kind(), scope.subject(), event, start);
     }
 
     /// A critical disruption also ends if only clusters outside of production are left. No warning
@@ -163,23 +219,31 @@ impl Monitor<'_> {
     /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any other
     /// cluster needs its own page, because that of the disruption may be acknowledged.
     fn is_part_of(&self, disruption: &Incident, cluster: &Cluster, trouble: Trouble) -> bool {
-        if !Trouble::of_problem(&disruption.problem().reason).resembles(trouble) {
-            return false;
-        }
+        let Some(start) = starts_about(disruption, trouble).next() else { return false };
+        let began = start.event().time();
+
+        // A cluster that stays in trouble while most others are back has a cause of its own.
+        let lasts = disruption.calm_since().is_none();
         if trouble == Trouble::Absence {
-            // A cluster that stays away while most others are back has a cause of its own.
-            return disruption.calm_since().is_none()
-                && was_absent_at(cluster, disruption.opened());
+            return lasts && was_absent_at(cluster, began);
+        }
+        if start.has_new_trouble {
+            // A further symptom reaches the clusters of one outage at different times.
+            return lasts && self.evaluator().outage_start(cluster).is_some_and(|it| it <= began);
         }
 
         let spells = self.evaluator().recent_spells(cluster, self.entry.time);
         let mut own = spells.iter().filter(|it| !it.is_settled && it.trouble.resembles(trouble));
-        own.any(|spell| spell.start <= disruption.opened())
+        own.any(|spell| spell.start <= began)
     }
 
     /// The page that the alarm of a cluster shares with a disruption. Each severity has its own page, so
     /// that a critical cluster never disappears in a warning.
     pub(crate) fn disruption_page(&self, cluster: &Cluster, severity: Severity) -> Option<String> {
+        if !self.entry.has(Feature::ChangingDisruptions) {
+            return self.disruption_page_at_level_9(cluster, severity);
+        }
+
         let trouble = cluster.health.alarm()?.trouble;
         for scope in Scope::around(cluster.region()) {
             // The warnings about absent clusters come a little earlier than their disruption.
@@ -199,12 +263,12 @@ impl Monitor<'_> {
             if !self.is_part_of(disruption, cluster, trouble) {
                 continue;
             }
-            let mut starts = disruption.updates.iter().filter(|update| update.is_start());
+            let mut starts = starts_about(disruption, trouble);
             if let Some(start) = starts.find(|start| start.event().severity() == severity) {
                 return Some(start.page.clone());
             }
             if severity == Severity::Warning {
-                return Some(format!("{}-warning", disruption.updates.first()?.page));
+                return Some(format!("{}-warning", starts_about(disruption, trouble).next()?.page));
             }
         }
         None
@@ -212,17 +276,17 @@ impl Monitor<'_> {
 }
 
 impl Monitoring {
-    fn absent_majority(&self, scope: &Scope) -> Option<&AbsentMajority> {
+    pub(crate) fn absent_majority(&self, scope: &Scope) -> Option<&AbsentMajority> {
         self.absent_majorities.iter().find(|it| it.region.as_deref() == scope.region())
     }
 }
 
 /// Whether the last good heartbeat of an absent cluster precedes this time.
-fn was_absent_at(cluster: &Cluster, time: LogTime) -> bool {
+pub(crate) fn was_absent_at(cluster: &Cluster, time: LogTime) -> bool {
     cluster.last_seen().known().is_some_and(|seen| seen <= time)
 }
 
-fn disruption_event(
+pub(crate) fn disruption_event(
     kind: FleetEventKind,
     severity: Severity,
     scope: &Scope,
@@ -233,4 +297,10 @@ fn disruption_event(
         current: share.clusters.to_string(),
         ..region_event(kind, severity, scope.subject())
     }
+}
+
+/// The opening and the escalations of a disruption that are about this trouble, oldest first.
+fn starts_about(disruption: &Incident, trouble: Trouble) -> impl Iterator<Item = &IncidentUpdate> {
+    let starts = disruption.updates.iter().filter(|update| update.is_start());
+    starts.filter(move |start| Trouble::of_problem(&start.event().reason).resembles(trouble))
 }

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use muster_log::{IncidentKind, Severity};
 use muster_types::component::Component;
 
+use crate::LogTime;
+use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
 use crate::fleet::tiers::PRODUCTION;
 use crate::fleet::{Cluster, Fleet, OWN_ID};
+use crate::monitoring::Evaluator;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
@@ -16,57 +19,57 @@ const SEARCHED_MAX: usize = 10_000;
 
 /// What can be disrupted. The fleet sorts first, because its disruption stands for those of its regions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     Fleet,
     Region(String),
 }
 
 impl Scope {
     /// The scopes to which a cluster in this region belongs.
-    pub(super) fn around(region: &str) -> [Scope; 2] {
+    pub(crate) fn around(region: &str) -> [Scope; 2] {
         [Scope::Fleet, Scope::Region(region.to_owned())]
     }
 
-    pub(super) fn region(&self) -> Option<&str> {
+    pub(crate) fn region(&self) -> Option<&str> {
         match self {
             Scope::Fleet => None,
             Scope::Region(region) => Some(region),
         }
     }
 
-    pub(super) fn incident_kind(&self) -> IncidentKind {
+    pub(crate) fn incident_kind(&self) -> IncidentKind {
         match self {
             Scope::Fleet => IncidentKind::FleetDisrupted,
             Scope::Region(_) => IncidentKind::RegionDisrupted,
         }
     }
 
-    pub(super) fn subject(&self) -> &str {
+    pub(crate) fn subject(&self) -> &str {
         self.region().unwrap_or_default()
     }
 }
 
 /// The severity of a disruption that affects a cluster of this tier. A cluster without a tier may be in
 /// production, and a fleet without tiers has no other way to page.
-pub(super) fn disruption_severity(tier: &str) -> Severity {
+pub(crate) fn disruption_severity(tier: &str) -> Severity {
     if tier == PRODUCTION || tier.is_empty() { Severity::Critical } else { Severity::Warning }
 }
 
 /// The watched clusters of a scope.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Share {
-    pub(super) clusters: u64,
-    pub(super) absent: Affected,
-    pub(super) failing: Affected,
+pub(crate) struct Share {
+    pub(crate) clusters: u64,
+    pub(crate) absent: Affected,
+    pub(crate) failing: Affected,
     /// Of the fleet: the trouble is that of one large region, and the other regions work.
     is_regional: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Affected {
-    pub(super) clusters: u64,
+pub(crate) struct Affected {
+    pub(crate) clusters: u64,
     /// The highest [`disruption_severity`] among them.
-    pub(super) severity: Severity,
+    pub(crate) severity: Severity,
 }
 
 impl Affected {
@@ -79,26 +82,26 @@ impl Affected {
 }
 
 impl Share {
-    pub(super) fn troubled(self) -> u64 {
+    pub(crate) fn troubled(self) -> u64 {
         self.absent.clusters + self.failing.clusters
     }
 
-    pub(super) fn is_mostly_troubled(self) -> bool {
+    pub(crate) fn is_mostly_troubled(self) -> bool {
         self.troubled() > self.clusters / 2 && !self.is_regional
     }
 
     /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
-    pub(super) fn can_start_disruption(self) -> bool {
+    pub(crate) fn can_start_disruption(self) -> bool {
         self.clusters >= CLUSTERS_MIN && self.is_mostly_troubled()
     }
 
-    pub(super) fn is_mostly_absent(self) -> bool {
+    pub(crate) fn is_mostly_absent(self) -> bool {
         self.can_start_disruption() && self.absent.clusters > self.clusters / 2
     }
 }
 
 impl Fleet {
-    pub(super) fn shares(&self) -> BTreeMap<Scope, Share> {
+    pub(crate) fn shares(&self) -> BTreeMap<Scope, Share> {
         let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
         let own = own.map(Cluster::counted_by);
 
@@ -144,5 +147,29 @@ impl Fleet {
             }
         }
         by_component.into_values().max().map(|(_, problem)| problem.to_owned()).unwrap_or_default()
+    }
+}
+
+impl Evaluator<'_> {
+    /// Whether a cluster that makes a disruption critical has been absent for longer than a restart takes.
+    pub(super) fn has_critical_absence(self, fleet: &Fleet, scope: &Scope) -> bool {
+        let mut unhealthy = fleet.counts.unhealthy_after(None);
+        for (_, id) in unhealthy.by_ref().take(SEARCHED_MAX) {
+            let Some(cluster) = fleet.get(id) else { continue };
+            let counts = disruption_severity(cluster.tier()) == Severity::Critical
+                && !cluster.is_muted()
+                && !cluster.is_own_registration(id)
+                && scope.region().is_none_or(|region| region == cluster.region());
+            if !counts || cluster.health.timeline().unplanned_liveness() != Liveness::Absent {
+                continue;
+            }
+
+            let late = self.report_absence(cluster).next_status(Status::Healthy, LogTime::NEVER);
+            if late.is_some_and(|(_, since)| self.entry.time - since >= self.confirmation_time()) {
+                return true;
+            }
+        }
+        // A disruption of more clusters than can be searched must not wait.
+        unhealthy.next().is_some()
     }
 }

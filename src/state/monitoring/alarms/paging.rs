@@ -60,38 +60,65 @@ impl Evaluator<'_> {
             return self.evaluate_alarm_at_level_8(cluster, new, is_watched, now, next);
         }
 
-        let mut alarm = cluster.health.alarm();
         if new.liveness == Liveness::Up && !new.overdue {
-            // Without an open incident, there is nothing to keep open.
-            let alarm = alarm.filter(|it| it.is_confirmed() && it.is_watched && is_watched)?;
-            if self.is_stable(cluster, now, next) {
-                return None;
-            }
-            return Some(Alarm { has_recovered: true, ..alarm });
+            // A silence has ended the incident, so there is nothing to keep open.
+            return if is_watched { self.alarm_after_recovery(cluster, now, next) } else { None };
         }
+
+        let alarm = self.alarm_in_trouble(cluster, new, now, next)?;
+        if !is_watched {
+            return Some(Alarm { is_watched: false, silence_ended: None, ..alarm });
+        }
+        Some(self.unsilenced_alarm(cluster, alarm, now))
+    }
+
+    /// Only the alarm of a confirmed outage outlasts the recovery, until the cluster is stable.
+    fn alarm_after_recovery(
+        self,
+        cluster: &Cluster,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> Option<Alarm> {
+        let alarm = cluster.health.alarm().filter(|alarm| alarm.is_paging())?;
+        if self.is_stable(cluster, now, next) {
+            return None;
+        }
+        Some(Alarm { has_recovered: true, ..alarm })
+    }
+
+    /// Raises the stored alarm: first for the state of the cluster, and then for the three rules.
+    fn alarm_in_trouble(
+        self,
+        cluster: &Cluster,
+        new: &Evaluation,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> Option<Alarm> {
+        let mut alarm = cluster.health.alarm();
 
         let lasting = self.lasting_trouble(cluster, new, now, next);
         if let Some(trouble) = lasting {
+            let has_recovered = alarm.is_some_and(|alarm| alarm.has_recovered);
             if new.status == Status::Lost || new.overdue {
                 alarm = Some(Alarm::raise(alarm, trouble, Stage::Urgent));
-            } else if !alarm.is_some_and(|alarm| alarm.has_recovered) {
+            } else if !has_recovered {
                 // After a recovery, the reason for a mere warning would count as a relapse.
                 alarm = Some(Alarm::raise(alarm, trouble, Stage::Warning));
             }
         }
 
-        if let Some(mut trouble) = self.confirmed_trouble(cluster, new, now, next) {
+        let Some(mut trouble) = self.confirmed_trouble(cluster, new, now, next) else {
+            return alarm;
+        };
+        if let Some(known) = alarm.filter(|known| known.is_confirmed()) {
             // A further trouble needs its own confirmation, because a repair often restarts pachd.
-            if let Some(known) = alarm
-                && known.is_confirmed()
-                && lasting != Some(trouble)
-                && !self.is_confirmed_alone(cluster, trouble)
-            {
+            let stands_alone =
+                lasting == Some(trouble) || self.is_confirmed_alone(cluster, trouble);
+            if !stands_alone {
                 trouble = known.trouble;
             }
-            alarm = Some(Alarm::raise(alarm, trouble, Stage::Confirmed));
         }
-        Some(Alarm { is_watched, ..alarm? })
+        Some(Alarm::raise(alarm, trouble, Stage::Confirmed))
     }
 
     /// The trouble for which the state of the cluster raises the alarm.
@@ -128,7 +155,8 @@ impl Evaluator<'_> {
         // After reported failures, the state is worse than the absence alone. One late heartbeat is no news.
         let follows_failures = !cluster.problem().is_empty();
         let missing = self.report_absence(cluster).next_status(Status::Late, LogTime::NEVER);
-        let has_lasted = !follows_failures || missing.is_some_and(|(_, at)| next.has_come(at, now));
+        let has_lasted =
+            !follows_failures || missing.is_some_and(|(_, at)| next.is_due_or_schedule(at, now));
         has_lasted.then_some(Trouble::Absence)
     }
 
@@ -147,7 +175,7 @@ impl Evaluator<'_> {
                 return None;
             }
             let time_left = self.time_left_until_rule_3(cluster, &spells)?;
-            return next.has_come(now + time_left, now).then_some(Trouble::Absence);
+            return next.is_due_or_schedule(now + time_left, now).then_some(Trouble::Absence);
         }
 
         let trouble = Trouble::Down(new.liveness.failure()?);
@@ -206,7 +234,7 @@ impl Evaluator<'_> {
         let last_trouble = periods.rfind(|period| Liveness::of(period) != Liveness::Excused);
         let recovered = last_trouble.and_then(Downtime::end).unwrap_or(LogTime::NEVER);
         // After an outage of Muster, the next heartbeat decides.
-        next.has_come(recovered + self.stable_time(), now) && !self.has_gap(cluster, now)
+        next.is_due_or_schedule(recovered + self.stable_time(), now) && !self.has_gap(cluster, now)
     }
 
     pub(super) fn window(self) -> Duration {

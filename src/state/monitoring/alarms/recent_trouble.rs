@@ -15,16 +15,16 @@ use crate::time::LogTime;
 
 /// A time in which a cluster was down or absent.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spell {
-    pub(super) trouble: Trouble,
-    pub(super) start: LogTime,
+pub(crate) struct Spell {
+    pub(crate) trouble: Trouble,
+    pub(crate) start: LogTime,
     /// Only the time that has elapsed within the window.
     pub(super) length: Duration,
     pub(super) is_planned: bool,
     /// The cluster has not been up since.
     pub(super) is_current: bool,
     /// An urgent alarm has covered it, and has ended.
-    pub(super) is_settled: bool,
+    pub(crate) is_settled: bool,
 }
 
 /// The length of the spells that match.
@@ -34,7 +34,7 @@ pub(super) fn total(spells: &[Spell], matches: impl Fn(&Spell) -> bool) -> Durat
 
 impl Evaluator<'_> {
     /// The spells in the window that ends at `until`, newest first.
-    pub(super) fn recent_spells(self, cluster: &Cluster, until: LogTime) -> Vec<Spell> {
+    pub(crate) fn recent_spells(self, cluster: &Cluster, until: LogTime) -> Vec<Spell> {
         let window_start = until - self.window();
         let mut spells = Vec::new();
         let mut is_current = true;

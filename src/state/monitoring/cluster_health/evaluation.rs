@@ -80,7 +80,7 @@ pub(crate) struct Earliest(Option<LogTime>);
 
 impl Earliest {
     /// Whether `time` has come. A time in the future is collected.
-    pub(crate) fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
+    pub(crate) fn is_due_or_schedule(&mut self, time: LogTime, now: LogTime) -> bool {
         self.add((now < time).then_some(time));
         now >= time
     }
@@ -117,11 +117,13 @@ impl Evaluator<'_> {
         // The incident about a confirmed outage covers its changes.
         new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
 
+        let has_outage_incident =
+            is_watched && new.alarm.is_some_and(|it| it.silence_ended.is_none());
         if new.alarm.is_some() || new.has_other_problem() {
-            new.has_incidents = is_watched;
+            new.has_incidents = has_outage_incident || (is_watched && new.has_other_problem());
             next.add(maintenance_end);
         }
-        new.alerted = new.alarm.is_some() && is_watched && new.is_long_unheard();
+        new.alerted = has_outage_incident && new.is_long_unheard();
         (new, next.time())
     }
 
@@ -178,9 +180,11 @@ impl Evaluator<'_> {
         next: &mut Earliest,
     ) {
         new.overdue = new.status != Status::Lost
-            && (cluster.health.overdue || next.has_come(self.overdue_at(cluster), now));
-        new.restarting = self.restarts_until(cluster).is_some_and(|end| !next.has_come(end, now));
-        new.rejected = self.rejected_until(cluster).is_some_and(|end| !next.has_come(end, now));
+            && (cluster.health.overdue || next.is_due_or_schedule(self.overdue_at(cluster), now));
+        new.restarting =
+            self.restarts_until(cluster).is_some_and(|end| !next.is_due_or_schedule(end, now));
+        new.rejected =
+            self.rejected_until(cluster).is_some_and(|end| !next.is_due_or_schedule(end, now));
         new.has_probe_warning = cluster.needs_probe_warning();
         new.unprotected = self.evaluate_protection(cluster, new.status, now, next);
     }

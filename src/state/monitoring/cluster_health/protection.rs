@@ -29,7 +29,7 @@ impl Evaluator<'_> {
         let outages = self.monitoring.outages.since(cluster.region(), renewed);
         let absence = Absence::new(renewed, protection.period(), self.grace(), outages);
         let missing = absence.next_status(Status::Late, LogTime::NEVER);
-        let is_absent = missing.is_some_and(|(_, at)| next.has_come(at, now));
+        let is_absent = missing.is_some_and(|(_, at)| next.is_due_or_schedule(at, now));
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
         let settled = cluster.health.since + protection.period();
@@ -38,7 +38,7 @@ impl Evaluator<'_> {
         let can_be_cause = |kind: &ConditionKind| {
             !self.fails_in_outages(*kind, has_reported_outage)
                 || current == Some(*kind)
-                || (is_up && next.has_come(settled, now))
+                || (is_up && next.is_due_or_schedule(settled, now))
         };
 
         let lasting = self.lasting_failures(protection);

@@ -74,15 +74,14 @@ impl Monitor<'_> {
     /// Acts on a change of the alarm. This precedes the cluster's incident, which may share the page of
     /// a disruption.
     fn follow_alarm(&mut self, id: &str, old: Option<Alarm>, new: Option<Alarm>, now: LogTime) {
-        let is_paging = |alarm: &Alarm| alarm.is_confirmed() && alarm.is_watched;
-        let newly_confirmed =
-            if old.as_ref().is_some_and(is_paging) { None } else { new.filter(is_paging) };
+        let paging = new.filter(|alarm| alarm.is_paging());
+        let known = old.filter(|alarm| alarm.is_paging()).map(|alarm| alarm.trouble);
         if !self.entry.has(Feature::ElapsedDowntime) {
-            return self.follow_alarm_at_level_8(id, newly_confirmed);
+            return self.follow_alarm_at_level_8(id, paging.filter(|_| known.is_none()));
         }
 
-        if let Some(alarm) = newly_confirmed {
-            self.disrupt_by_outage(id, alarm.trouble);
+        if let Some(alarm) = paging {
+            self.disrupt_by_outage(id, known, alarm.trouble);
         }
         match (old, new) {
             (Some(old), None) if old.stage >= Stage::Urgent => {
@@ -164,9 +163,11 @@ impl Monitor<'_> {
             self.incident_handler().resolve(IncidentKind::ClusterFlapping, id, end);
         }
 
+        let is_waiting = self.evaluator().awaits_fresh_evidence(cluster);
+        let held_back_by = silenced_by.or(is_waiting.then_some("maintenance"));
         for kind in CLUSTER_KINDS {
             if kind == IncidentKind::ClusterUnheard {
-                self.update_alarm_incident(id, cluster, silenced_by.is_some(), &mut facts);
+                self.update_alarm_incident(id, cluster, held_back_by.is_some(), &mut facts);
             } else {
                 let problem = problem_of(kind, cluster);
                 self.update_incident(kind, id, cluster, problem, silenced_by.is_some(), &mut facts);
@@ -174,7 +175,7 @@ impl Monitor<'_> {
         }
 
         for fact in facts {
-            let reason = suppression_reason(fact.kind(), cluster, silenced_by);
+            let reason = suppression_reason(fact.kind(), cluster, held_back_by);
             self.record_event(FleetEvent {
                 suppressed: reason.unwrap_or_default().to_owned(),
                 ..fact
@@ -293,7 +294,7 @@ impl Evaluator<'_> {
             unreachable: unreachable.collect::<Vec<_>>().join(", "),
             ..event
         };
-        event.with_duration(self.entry.time - last_seen)
+        self.with_outage_duration(event.with_duration(self.entry.time - last_seen), cluster)
     }
 
     /// The current problem of a cluster. Without one, also what its agent has reported last.

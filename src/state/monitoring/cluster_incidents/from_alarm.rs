@@ -61,6 +61,9 @@ impl Monitor<'_> {
                 Start { cluster: Some(cluster), has_new_trouble: is_new_trouble, shared_page };
             self.incident_handler().raise_again(INCIDENT, id, event, start);
             self.note_troubles(id, cluster, alarm);
+            if let Some(start) = self.evaluator().recorded_outage_start(cluster) {
+                self.incidents.note_outage_start(id, start);
+            }
         } else if let Some(incident) = &open
             && !is_up
         {
@@ -130,6 +133,7 @@ impl Monitor<'_> {
             let reason = if is_down { cluster.problem() } else { last_failure };
             reason.clone_into(&mut event.reason);
             "DOWN".clone_into(&mut event.current);
+            event = self.evaluator().with_outage_duration(event, cluster);
         }
         event
     }
@@ -186,12 +190,12 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
 
 /// The end of an incident that has stayed open until the cluster was stable.
 fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
-    let last_seen = incident.last_seen().unwrap_or(incident.opened());
-    let recovered = incident.calm_since().unwrap_or(last_seen);
+    let start = incident.outage_start().or(incident.last_seen()).unwrap_or(incident.opened());
+    let recovered = incident.calm_since().unwrap_or(start);
     let event = FleetEvent {
         previous: incident.problem().current.clone(),
         current: cluster.health.status.name().to_owned(),
         ..cluster_event(Kind::ClusterRecovered, &incident.subject, cluster)
     };
-    event.with_duration(recovered - last_seen)
+    event.with_duration(recovered - start)
 }

@@ -197,7 +197,7 @@ impl Evaluator<'_> {
     ) -> Option<HeartbeatChange> {
         let notified = cluster.health.notified;
         let was_overdue = cluster.health.overdue;
-        let absence = now - cluster.last_seen();
+        let absence = now - self.recorded_outage_start(cluster).unwrap_or(cluster.last_seen());
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let old_interval = self.interval(cluster);
         let was_available = cluster.health.available_until() == LogTime::NEVER;

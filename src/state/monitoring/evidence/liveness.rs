@@ -72,6 +72,18 @@ impl Evaluator<'_> {
         Absence::new(last, interval, self.grace(), Vec::new()).status(now) >= Status::Late
     }
 
+    /// Whether Muster itself was away when the heartbeat was due. After a short restart, the first
+    /// heartbeats arrive before the new leader has recorded that outage.
+    fn was_due_in_restart(self, cluster: &Cluster) -> bool {
+        if !self.entry.has(Feature::WholeOutages) {
+            return false;
+        }
+        let was_absent_before = cluster.health.timeline().liveness() == Liveness::Absent;
+        let due = self.last_report(cluster) + self.interval(cluster);
+        !was_absent_before
+            && self.monitoring.outages.unreported_gap().is_some_and(|gap| gap.start <= due)
+    }
+
     /// The liveness of a cluster at `now`. An excused gap is noticed only when it ends, so that an
     /// outage of Muster does not cause a log entry for each cluster.
     pub fn liveness(self, cluster: &Cluster, now: LogTime) -> Liveness {
@@ -93,7 +105,7 @@ impl Evaluator<'_> {
 
         let absence = self.report_absence(cluster);
         let late = absence.next_status(Status::Healthy, LogTime::NEVER);
-        if late.is_some_and(|(_, at)| next.has_come(at, now)) {
+        if late.is_some_and(|(_, at)| next.is_due_or_schedule(at, now)) {
             return Liveness::Absent;
         }
 
@@ -229,6 +241,7 @@ impl Monitor<'_> {
         let liveness = match self.evaluator().liveness(cluster, now) {
             // The rejected heartbeats have filled the gap.
             _ if cluster.health.is_locked_out() => return,
+            Liveness::Absent if self.evaluator().was_due_in_restart(cluster) => Liveness::Excused,
             Liveness::Absent => Liveness::Absent,
             Liveness::Up | Liveness::Down(_) | Liveness::Excused => Liveness::Excused,
         };

@@ -4,4 +4,5 @@ pub mod absence;
 pub(crate) mod causes;
 pub mod heartbeats;
 pub(super) mod liveness;
+mod outage;
 pub mod recent_heartbeats;

@@ -162,6 +162,11 @@ impl Outages {
         self.longest_gap.is_some_and(|gap| gap.end >= time && gap.duration() >= MISSED_REPORT_GAP)
     }
 
+    /// The longest time without a heartbeat since the last report of the leader.
+    pub(crate) fn unreported_gap(&self) -> Option<Outage> {
+        self.longest_gap
+    }
+
     /// All outages with their regions, ordered by region, then by end.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Outage)> {
         self.by_region.iter().flat_map(|(region, outages)| {

@@ -112,7 +112,7 @@ impl<'a> Evaluator<'a> {
 
         let immediate = attributes.map(|it| it.silences.as_slice()).unwrap_or_default();
         let first_end = immediate.iter().filter_map(Silence::end).min();
-        new.ends_silence = first_end.is_some_and(|end| next.has_come(end, now));
+        new.ends_silence = first_end.is_some_and(|end| next.is_due_or_schedule(end, now));
 
         let Some(other) = self.longest_without_maintenance(cluster, immediate, now) else {
             new.clears_muted = cluster.is_muted();

@@ -421,7 +421,7 @@ fn the_agent_reports_problems_of_its_cluster() {
             4    ClusterLate: cluster a is LATE: the agent runs, but reports: down
             6    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down
             7    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down [warning]
-            8    ClusterRecovered: cluster a is back after 5m00s: RECOVERING, was MISSING
+            8    ClusterRecovered: cluster a is back after 4m00s: RECOVERING, was MISSING
         "#]],
     );
 }

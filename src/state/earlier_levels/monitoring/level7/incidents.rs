@@ -62,7 +62,13 @@ impl Monitor<'_> {
             let trouble = Trouble::of_problem(&self.evaluator().cause(cluster, now).problem);
             let is_warning = incident.problem().kind() == FleetEventKind::ClusterMissing;
             let stage = if is_warning { Stage::Warning } else { Stage::Urgent };
-            let alarm = Alarm { trouble, stage, is_watched: true, has_recovered: false };
+            let alarm = Alarm {
+                trouble,
+                stage,
+                is_watched: true,
+                has_recovered: false,
+                silence_ended: None,
+            };
 
             self.fleet.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
             self.incidents.add_troubles(incident.id, [trouble.name()]);

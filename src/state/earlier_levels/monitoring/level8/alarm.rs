@@ -164,7 +164,7 @@ impl Evaluator<'_> {
             self.grace().times(STABLE_PERIODS)
         };
         // After an outage of Muster, the next heartbeat decides.
-        next.has_come(recovered.unwrap_or(LogTime::NEVER) + needed, now)
+        next.is_due_or_schedule(recovered.unwrap_or(LogTime::NEVER) + needed, now)
             && !self.has_gap(cluster, now)
     }
 

@@ -176,8 +176,9 @@ pub(crate) fn evaluate_silences_at_level_8(
     next: &mut Earliest,
 ) -> bool {
     let Some(attributes) = &cluster.attributes else { return false };
-    new.clears_muted = attributes.muted_until.known().is_some_and(|end| next.has_come(end, now));
+    new.clears_muted =
+        attributes.muted_until.known().is_some_and(|end| next.is_due_or_schedule(end, now));
     new.ends_silence =
-        attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
+        attributes.unfinished_maintenance().is_some_and(|end| next.is_due_or_schedule(end, now));
     attributes.muted && !new.clears_muted
 }
