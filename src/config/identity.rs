@@ -2,6 +2,7 @@
 //! Pachyderm's environment variables. Accepts snake case and camel case, treats `null` as missing
 //! and ignores unknown fields.
 
+use muster_identity::connectors::restrictions_beside_config;
 use muster_pachyderm::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use muster_text::parse_error;
 use muster_text::yaml::{self, Booleans};
@@ -96,12 +97,19 @@ pub struct ClientDocument {
 
 /// An invalid connector in a list. It has no values, because they may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field} is duplicated or has the wrong type")]
+#[error("{fault}")]
 pub struct InvalidConnector {
     /// Empty if it is invalid too.
     pub id: String,
-    /// The name of the invalid field.
-    pub field: String,
+    pub fault: ConnectorFault,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConnectorFault {
+    #[error("{0} is duplicated or has the wrong type")]
+    Field(String),
+    #[error("{0}")]
+    MisplacedRestriction(String),
 }
 
 /// A connector with the field names of Pachyderm's messages.
@@ -201,18 +209,43 @@ pub(super) fn connectors(text: &str) -> Option<Vec<Result<IdpConnector, InvalidC
 
 fn connector(given: Value) -> Result<IdpConnector, InvalidConnector> {
     let parts = given.as_object().cloned().unwrap_or_default();
-    document::<ConnectorDocument>(given).map(Into::into).map_err(|_| {
-        let id = parts.get("id").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let is_wrong = |(name, value): &(String, Value)| {
-            let alone = Map::from_iter([(name.clone(), value.clone())]);
-            document::<ConnectorDocument>(Value::Object(alone)).is_err()
-        };
-        let wrong = parts.into_iter().find(is_wrong);
-        InvalidConnector {
-            id,
-            field: wrong.map_or("one of its fields".to_owned(), |(name, _)| name),
-        }
-    })
+    let id = parts.get("id").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let Ok(read) = document::<ConnectorDocument>(given) else {
+        return Err(InvalidConnector { id, fault: ConnectorFault::Field(wrong_field(parts)) });
+    };
+
+    match check_beside_config(&read.r#type, &parts) {
+        Ok(()) => Ok(read.into()),
+        Err(fault) => Err(InvalidConnector { id, fault }),
+    }
+}
+
+fn wrong_field(parts: Map<String, Value>) -> String {
+    let is_wrong = |(name, value): &(String, Value)| {
+        let alone = Map::from_iter([(name.clone(), value.clone())]);
+        document::<ConnectorDocument>(Value::Object(alone)).is_err()
+    };
+    parts.into_iter().find(is_wrong).map_or("one of its fields".to_owned(), |(name, _)| name)
+}
+
+/// Checks the keys of a connector's document that never reach the server. Every source of such
+/// documents calls this, whichever names it has for the known fields.
+///
+/// # Errors
+/// If one of them was meant to restrict access.
+pub fn check_beside_config(
+    kind: &str,
+    document: &Map<String, Value>,
+) -> Result<(), ConnectorFault> {
+    let mut beside = document.clone();
+    beside.remove("config");
+    // The reader of YAML leaves the value of an unknown key as a text.
+    beside.retain(|_, value| value != "false");
+    let findings = restrictions_beside_config(kind, &beside);
+    if findings.is_empty() {
+        return Ok(());
+    }
+    Err(ConnectorFault::MisplacedRestriction(findings.join("; ")))
 }
 
 /// The OIDC clients in `text`; `None` if the list is invalid.
@@ -306,6 +339,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_restriction_beside_config_makes_the_connector_invalid() {
+        let read = |keys| {
+            connectors(&format!("[{{id: a, name: A, type: ldap, {keys}}}]")).unwrap().remove(0)
+        };
+        assert!(read("comment: text, config: {requireTOTP: true}").is_ok());
+        for keys in ["requireTOTP: true", "allowedEmailDomains: [a.example]"] {
+            assert!(read(keys).unwrap_err().to_string().contains("directly below config"));
+        }
+        assert!(read("requireTOTP: false").is_ok());
+    }
+
+    #[test]
     fn connectors_in_the_format_of_the_helm_chart_are_read() {
         let yaml = "- id: test\n  name: test\n  type: mockPassword\n  jsonConfig: '{\"username\": \"a\"}'\n\
                     - {id: b, name: B, type: oidc, configVersion: 3, config: {port: 30}, more: 1}\n";
@@ -329,7 +374,10 @@ mod tests {
         let read = connectors(yaml).unwrap();
         assert_eq!(read[0].as_ref().unwrap().config_version, 7);
         let wrong: Vec<_> = read[1..].iter().map(|it| it.clone().unwrap_err()).collect();
-        let errors = wrong.iter().map(|it| (it.id.as_str(), it.field.as_str()));
+        let errors = wrong.iter().map(|it| {
+            let ConnectorFault::Field(field) = &it.fault else { panic!("{it}") };
+            (it.id.as_str(), field.as_str())
+        });
         let expected = [
             ("b", "config"),
             ("", "one of its fields"),

@@ -25,7 +25,8 @@ pub use changes::{ActiveSettings, ChangeEffect, SettingChange, is_reloadable};
 pub use compat_version::CompatVersion;
 pub use definitions::Flags;
 pub use identity::{
-    ClientDocument, InvalidConnector, SettingsDocument, document, ignored_keys, is_text_field, read,
+    ClientDocument, ConnectorFault, InvalidConnector, SettingsDocument, check_beside_config,
+    document, ignored_keys, is_text_field, read,
 };
 pub use resolved::{
     ApiTlsFiles, AuditOptions, Brand, Config, IdentityEnvironment, InitialMember, JoinOptions,

@@ -55,7 +55,7 @@ impl TotpKey {
     pub fn step_of(&self, code: &str, now: u64) -> Option<u64> {
         let secret = Secret::try_from_base32(&self.0).ok()?;
         let totp = Builder::new().with_secret(secret).with_skew(DRIFT_STEPS).build().ok()?;
-        totp.check(&code.replace(char::is_whitespace, ""), now)
+        totp.check(&code.replace(|it: char| it.is_whitespace() || it == '-', ""), now)
     }
 }
 

@@ -156,6 +156,8 @@ pub enum Feature {
     ChangingDisruptions,
     /// Alerts for Alertmanager have the key of their page as a label.
     PageLabels,
+    /// An enrollment for one-time codes moves to the new address of its account.
+    MovingEnrollments,
 }
 
 impl Feature {
@@ -221,7 +223,8 @@ impl Feature {
             | Self::WholeOutages
             | Self::FreshEvidence
             | Self::ChangingDisruptions
-            | Self::PageLabels => 10,
+            | Self::PageLabels
+            | Self::MovingEnrollments => 10,
         }
     }
 }

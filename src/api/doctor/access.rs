@@ -206,9 +206,28 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
                 "Require a second factor there too, or keep the users apart with allowedEmailDomains.",
                 &format!("muster connector describe {}", quote(id)),
             ));
+        } else if let Some((strict_id, _)) =
+            connectors.iter().find(|(_, it)| it.requires_totp() && weak.shares_groups_with(it))
+        {
+            findings.push(advice(
+                &format!(
+                    "Connector {id} can give the groups of {strict_id} without a one-time code."
+                ),
+                "Require a second factor there too, or keep the groups apart with groupPrefix.",
+                &format!("muster connector describe {}", quote(id)),
+            ));
+        } else if weak.password_prompt().is_some() && has_enrolled_users(state, id) {
+            findings.push(advice(&format!("Users of connector {id} have enrolled for one-time codes, but their password alone signs them in."), "Set requireTOTP: true again, or delete the enrollments with muster user reset-totp.", &format!("muster connector describe {}", quote(id))));
         }
     }
     findings
+}
+
+fn has_enrolled_users(state: &State, connector: &str) -> bool {
+    let accounts = state.accounts();
+    accounts
+        .accounts_at(connector)
+        .any(|account| accounts.enrollment_of(AccountRef::of_row(account), "", &[]).is_some())
 }
 
 /// A group counts unless Muster knows members of it, and all of them are locked.

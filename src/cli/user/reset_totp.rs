@@ -29,6 +29,9 @@ impl ResetTotp {
             if status.code() == Code::NotFound { failure.hint("muster user list") } else { failure }
         })?;
 
+        for owner in &ended.enrollments {
+            output::write_stderr_line(&format!("deleted the enrollment of {owner}"));
+        }
         output::write_stderr_line(AFTER_TOTP_RESET);
         self.remote.output.print(
             || format!("reset the one-time codes of {user}, and ended their sessions\n"),

@@ -201,6 +201,12 @@ impl Connector {
         self.0.restrictions.shares_domain_with(&other.0.restrictions)
     }
 
+    /// Whether both can give their users a group of the same name. A prefix belongs to its connector.
+    pub fn shares_groups_with(&self, other: &Connector) -> bool {
+        let have_groups = self.source().has_groups() && other.source().has_groups();
+        have_groups && self.group_names().prefix == other.group_names().prefix
+    }
+
     /// Tries the requests of a login that need no user's credentials, and searches the login name
     /// `user`. `callback` is this server's redirect URI, if it has an issuer.
     pub async fn check(&self, callback: Option<&str>, user: Option<&str>) -> CheckReport {

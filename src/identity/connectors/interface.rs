@@ -121,7 +121,7 @@ pub(super) trait AssertionConnector: IdentitySource {
     fn required_redirect_uri(&self) -> Option<&str>;
 }
 
-/// How a browser gets to the identity provider.
+/// How a browser gets to the identity provider, or back to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrowserRequest {
     Redirect(String),

@@ -3,6 +3,7 @@
 //! Until the redirect URI is verified, errors are shown to the user on a page. After that, they are
 //! sent to the application.
 
+use muster_identity::connectors::BrowserRequest;
 use muster_identity::issuer::Issuer;
 use muster_identity::pkce;
 use muster_log::OidcClient;
@@ -35,6 +36,9 @@ pub struct AuthorizationRequest {
     /// Whether the user must select an account (`prompt=select_account`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub select_account: bool,
+    /// Whether the response is a posted form (`response_mode=form_post`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_form_post: bool,
     /// Whether no page may be shown (`prompt=none`). Such a login needs no cookie.
     #[serde(skip)]
     pub is_silent: bool,
@@ -51,8 +55,8 @@ const HINT_CHARS_MAX: usize = 200;
 pub enum AuthorizationRejection {
     /// Shown to the user, because the redirect URI is not verified.
     ShowPage(RequestError),
-    /// A redirect to the application, at this URL.
-    Redirect(String),
+    /// Sent to the application.
+    Redirect(BrowserRequest),
 }
 
 /// Errors that are shown to the user.
@@ -144,6 +148,7 @@ impl AuthorizationRequest {
             login_hint: hint(parameters.get("login_hint")),
             select_account: has_prompt(parameters, "select_account"),
             is_silent: has_prompt(parameters, "none"),
+            wants_form_post: parameters.get("response_mode") == "form_post",
             device_code_digest: None,
         };
 
@@ -156,9 +161,9 @@ impl AuthorizationRequest {
             Some(("invalid_scope", format!("{} does not trust this client", error_text(peer))))
         });
         match first_error {
-            Some((error, reason)) => {
-                Err(AuthorizationRejection::Redirect(request.error_url(issuer, error, &reason)))
-            }
+            Some((error, reason)) => Err(AuthorizationRejection::Redirect(
+                request.error_response(issuer, error, &reason),
+            )),
             None => Ok(request),
         }
     }
@@ -171,24 +176,29 @@ impl AuthorizationRequest {
         })
     }
 
-    pub fn success_url(&self, issuer: &Issuer, code: &str) -> String {
-        self.redirect_url(issuer, &[("code", code)])
+    pub fn success_response(&self, issuer: &Issuer, code: &str) -> BrowserRequest {
+        self.response(issuer, &[("code", code)])
     }
 
-    pub fn error_url(&self, issuer: &Issuer, error: &str, reason: &str) -> String {
-        self.redirect_url(issuer, &[("error", error), ("error_description", reason)])
+    pub fn error_response(&self, issuer: &Issuer, error: &str, reason: &str) -> BrowserRequest {
+        self.response(issuer, &[("error", error), ("error_description", reason)])
     }
 
-    /// Adds parameters to the redirect URI, which is otherwise unchanged. Clients of several
-    /// providers need `iss` (RFC 9207).
-    fn redirect_url(&self, issuer: &Issuer, more: &[(&str, &str)]) -> String {
-        let state = if self.state.is_empty() { None } else { Some(("state", &self.state)) };
-        let query = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(more)
-            .extend_pairs(state)
-            .append_pair("iss", issuer.text())
-            .finish();
-        with_query(&self.redirect_uri, &query)
+    /// Sends parameters to the redirect URI, which is otherwise unchanged. Clients of several providers
+    /// need `iss` (RFC 9207).
+    fn response(&self, issuer: &Issuer, more: &[(&'static str, &str)]) -> BrowserRequest {
+        let mut fields: Vec<_> =
+            more.iter().map(|&(name, value)| (name, value.to_owned())).collect();
+        if !self.state.is_empty() {
+            fields.push(("state", self.state.clone()));
+        }
+        fields.push(("iss", issuer.text().to_owned()));
+
+        if self.wants_form_post {
+            return BrowserRequest::Post { url: self.redirect_uri.clone(), fields };
+        }
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        BrowserRequest::Redirect(with_query(&self.redirect_uri, &query))
     }
 }
 
@@ -269,6 +279,10 @@ fn find_error(
         _ => return error_response("unsupported_response_type", "response_type must be code"),
     }
 
+    if !["", "query", "form_post"].contains(&parameters.get("response_mode")) {
+        return error_response("invalid_request", "response_mode must be query or form_post");
+    }
+
     let method = parameters.get("code_challenge_method");
     if !request.challenge.is_empty() || !method.is_empty() {
         if method != "S256" {
@@ -334,7 +348,7 @@ mod tests {
 
     fn error(query: &str) -> String {
         match read(&format!("client_id=console&redirect_uri=http://h/cb&state=s&{query}")) {
-            Err(AuthorizationRejection::Redirect(url)) => {
+            Err(AuthorizationRejection::Redirect(BrowserRequest::Redirect(url))) => {
                 Parameters::parse(url.split_once('?').unwrap().1).get("error").to_owned()
             }
             other => format!("{other:?}"),
@@ -348,7 +362,11 @@ mod tests {
         ))
         .unwrap();
         assert_eq!(request.redirect_uri, CONSOLE);
-        let back = request.success_url(&Issuer::new("http://i/dex").unwrap(), "c/1");
+        let BrowserRequest::Redirect(back) =
+            request.success_response(&Issuer::new("http://i/dex").unwrap(), "c/1")
+        else {
+            panic!("no redirect")
+        };
         assert_eq!(back, format!("{CONSOLE}&code=c%2F1&state=abc&iss=http%3A%2F%2Fi%2Fdex"));
     }
 
@@ -469,7 +487,11 @@ mod tests {
         let request = read(
             "client_id=console&redirect_uri=http://h/cb&response_type=code&scope=openid&state=a%20b%26c%3D%23%25",
         );
-        let back = request.unwrap().success_url(&Issuer::new("http://i").unwrap(), "c");
+        let BrowserRequest::Redirect(back) =
+            request.unwrap().success_response(&Issuer::new("http://i").unwrap(), "c")
+        else {
+            panic!("no redirect")
+        };
         let query = Parameters::parse(back.split_once('?').unwrap().1);
         assert_eq!(
             (query.get("state"), query.get("code"), query.get("iss")),

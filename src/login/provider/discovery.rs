@@ -29,7 +29,7 @@ pub fn document(issuer: &Issuer) -> String {
             TOKEN_EXCHANGE_GRANT,
         ],
         response_types_supported: &["code"],
-        response_modes_supported: &["query"],
+        response_modes_supported: &["query", "form_post"],
         subject_types_supported: &["public"],
         id_token_signing_alg_values_supported: &["RS256"],
         code_challenge_methods_supported: &["S256"],

@@ -87,7 +87,7 @@ impl Provider {
         let (id, generation) = decode_refresh_token(token, self.0.server.data_key()?)?;
         let family = identity.refresh_tokens().get(&id, view.now);
         let family = family.filter(|it| it.generation <= generation)?;
-        let grant = family.grant.as_ref()?;
+        let grant = family.grant.as_ref().filter(|grant| !self.lacks_one_time_code(view, grant))?;
         identity.connectors().get(&grant.connector_id)?;
         let person = grant.person.as_ref()?;
         let scopes = Scopes::stored(&grant.scopes);

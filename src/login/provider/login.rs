@@ -56,8 +56,8 @@ pub struct BrowserContext {
 
 #[derive(Debug)]
 pub struct SignedIn {
-    /// The redirect to the application.
-    pub url: String,
+    /// The way back to the application.
+    pub response: BrowserRequest,
     /// The session cookie from now on; empty for none.
     pub session: String,
 }
@@ -139,8 +139,9 @@ impl ProviderView {
 
     /// The answer to `prompt=none` without a usable session.
     pub fn login_required(&self, request: &AuthorizationRequest) -> LoginError {
-        let url = request.error_url(&self.issuer, "login_required", "the user must sign in");
-        LoginError::InvalidRequest(AuthorizationRejection::Redirect(url))
+        let response =
+            request.error_response(&self.issuer, "login_required", "the user must sign in");
+        LoginError::InvalidRequest(AuthorizationRejection::Redirect(response))
     }
 
     /// The redirect URI may have been removed from the client since the login started.
@@ -162,8 +163,8 @@ impl ProviderView {
         let Err(ConnectorError::Denied(_)) = &result else { return Ok(result?) };
         self.check_redirect_uri(request)?;
         let reason = "the identity provider denied the login";
-        let url = request.error_url(&self.issuer, "access_denied", reason);
-        Err(LoginError::InvalidRequest(AuthorizationRejection::Redirect(url)))
+        let response = request.error_response(&self.issuer, "access_denied", reason);
+        Err(LoginError::InvalidRequest(AuthorizationRejection::Redirect(response)))
     }
 }
 
@@ -391,8 +392,8 @@ impl Provider {
         let (cookie, session) =
             self.renew_session(view, login, &grant, session_end, browser)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
-        let url = self.issue_code(view, login, grant, session, browser).await?;
-        Ok(SignedIn { url, session: cookie.unwrap_or_default() })
+        let response = self.issue_code(view, login, grant, session, browser).await?;
+        Ok(SignedIn { response, session: cookie.unwrap_or_default() })
     }
 
     /// Stores the grant under the authorization code and returns the redirect to the application.
@@ -403,7 +404,7 @@ impl Provider {
         grant: Grant,
         session: Option<BrowserSession>,
         browser: &BrowserContext,
-    ) -> Result<String, LoginError> {
+    ) -> Result<BrowserRequest, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
         if view.lacks_verified_address(&grant) {
@@ -439,7 +440,7 @@ impl Provider {
             job_run: String::new(),
         };
         self.execute(command, &browser.origin, browser.deadline).await?;
-        Ok(request.success_url(&view.issuer, &code))
+        Ok(request.success_response(&view.issuer, &code))
     }
 
     pub(super) fn connector(

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use muster_identity::connectors::{Connector, ConnectorIdentity};
+use muster_actors::context::connector_cache::drop_groups_of_other_connectors;
+use muster_identity::connectors::{BrowserRequest, Connector, ConnectorIdentity};
+use muster_identity::subject::subject;
 use muster_log::{BrowserSession, Grant, RejectionKind};
 use muster_replica::CallError;
 use muster_state::LogTime;
@@ -18,8 +20,6 @@ use super::login::{connector_identity, grant_of, requirements_of_request};
 use super::tokens::{id_lifetime, refresh_lifetime};
 use super::transaction::Transaction;
 use super::{BrowserContext, LoginError, Provider, ProviderView};
-use muster_actors::context::connector_cache::drop_groups_of_other_connectors;
-use muster_identity::subject::subject;
 
 /// The session cookie of a browser whose user has signed out.
 pub const SIGNED_OUT: &str = "signed-out";
@@ -135,8 +135,13 @@ impl Provider {
             ..BrowserSession::default()
         };
 
-        let is_continued =
-            view.session(&browser.session).is_some_and(|current| has_same_user(current, &session));
+        // A copy of the earlier cookie must not gain the factor that the user has just added. A changed
+        // connector may demand such a factor at its provider.
+        let is_continued = view.session(&browser.session).is_some_and(|current| {
+            has_same_user(current, &session)
+                && current.has_one_time_code == session.has_one_time_code
+                && current.connector_version == session.connector_version
+        });
         let cookie = if is_continued { browser.session.clone() } else { self.new_cookie(login)? };
         let id = session_id(&cookie);
         let mut earlier_ids = self.earlier_sessions(view, browser)?;
@@ -183,7 +188,7 @@ impl Provider {
         request: &AuthorizationRequest,
         hint: &str,
         browser: &BrowserContext,
-    ) -> Result<Option<String>, LoginError> {
+    ) -> Result<Option<BrowserRequest>, LoginError> {
         let Some(session) = view.session(&browser.session) else { return Ok(None) };
         let can_resume = self.has_sessions(view)
             && session.connector_id == connector

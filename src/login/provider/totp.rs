@@ -16,6 +16,7 @@ use muster_log::{
 use muster_replica::CallError;
 use muster_state::identity::grants::{grant_id_of, user_of};
 use muster_state::level::Feature;
+use muster_state::people::cluster_clients::PACHD_CALLBACK;
 use muster_state::secret::token_digest;
 use muster_state::{LogTime, rejection};
 use prost::Message as _;
@@ -23,11 +24,16 @@ use prost::Message as _;
 use super::transaction::Transaction;
 use super::{BrowserContext, LoginError, Provider, ProviderView, SignedIn};
 
+/// pachd waits three minutes for a login, which it has started a little before the browser did.
+const PACHD_LOGIN_TIME: Duration = Duration::from_secs(165);
+
 /// What follows a correct password, or a code.
 #[derive(Debug)]
 pub enum NextStep {
     SignedIn(SignedIn),
     EnterCode(CodeRequest),
+    /// The user has enrolled and has a session, but pachd no longer waits for this login.
+    StartAgain(SignedIn),
 }
 
 /// The content of the form for the code.
@@ -88,7 +94,7 @@ impl<'a> PasswordChecked<'a> {
     }
 
     fn enrollment(&self) -> Option<&'a TotpEnrollment> {
-        self.view.state.identity().sign_ins().totp.of_person(&self.login.connector, &self.person())
+        self.view.state.accounts().enrollment_of_person(&self.login.connector, &self.person())
     }
 
     /// The key stays the same when a phone reloads the page after a switch to the app. The verifier is
@@ -113,13 +119,25 @@ impl<'a> PasswordChecked<'a> {
         (!remaining.is_zero()).then_some(CodeRefusal::Blocked(remaining))
     }
 
+    /// Muster's own callback has the same path as that of a pachd, but handles an expired login itself.
+    fn has_expired_at_pachd(&self) -> bool {
+        let uri = &self.login.request.redirect_uri;
+        let is_own =
+            self.view.state.auth().configuration().is_some_and(|it| it.redirect_uri == *uri);
+        let elapsed = self.view.now - LogTime::from_micros(self.login.started_us());
+        uri.contains(PACHD_CALLBACK) && !is_own && elapsed > PACHD_LOGIN_TIME
+    }
+
     fn form(&self, refusal: Option<CodeRefusal>, key: &DataKey) -> Result<NextStep, LoginError> {
         let text = URL_SAFE_NO_PAD.encode(self.grant.encode_to_vec());
         let sealed = key.encrypt(&Self::ticket_purpose(self.view, self.login), &text)?;
         let enrollment = self.enrollment();
         Ok(NextStep::EnterCode(CodeRequest {
             ticket: URL_SAFE_NO_PAD.encode(sealed),
-            email: enrollment.map_or_else(|| self.person().email, |it| it.email.clone()),
+            email: enrollment.map_or_else(
+                || self.person().email,
+                |it| self.view.state.accounts().enrolled_address(it).to_owned(),
+            ),
             new_key: enrollment.is_none().then(|| self.new_key()),
             refusal: self.block().or(refusal),
         }))
@@ -142,18 +160,22 @@ impl Provider {
         PasswordChecked { view, login, grant }.form(None, self.data_key()?)
     }
 
-    /// Checks the code that the user has entered, and signs them in or asks again.
+    /// Checks the code that the user has entered, and signs them in or asks again. Without a code, it only
+    /// shows the form.
     pub async fn check_code(
         &self,
         login: &Transaction,
         ticket: &str,
-        code: &str,
+        code: Option<&str>,
         browser: &BrowserContext,
     ) -> Result<NextStep, LoginError> {
         let key = self.data_key()?;
         let view = &self.view_for_codes(browser).await?;
         let checked = PasswordChecked::from_ticket(view, login, ticket, key);
         let checked = checked.ok_or(LoginError::TicketInvalid)?;
+
+        let Some(code) = code else { return checked.form(None, key) };
+        let is_too_late = checked.enrollment().is_none() && checked.has_expired_at_pachd();
 
         let refusal = match checked.enrollment() {
             Some(enrollment) => self.use_code(&checked, enrollment, code, browser).await?,
@@ -166,7 +188,12 @@ impl Provider {
         }
 
         let grant = Grant { has_one_time_code: true, ..checked.grant };
-        self.complete_login(view, login, grant, None, browser).await.map(NextStep::SignedIn)
+        let signed_in = self.complete_login(view, login, grant, None, browser).await?;
+        Ok(if is_too_late {
+            NextStep::StartAgain(signed_in)
+        } else {
+            NextStep::SignedIn(signed_in)
+        })
     }
 
     async fn enroll(
@@ -176,7 +203,7 @@ impl Provider {
         browser: &BrowserContext,
     ) -> Result<Option<CodeRefusal>, LoginError> {
         let new_key = checked.new_key();
-        let step = new_key.step_of(code, self.now());
+        let step = new_key.step_of(code, self.device_time());
         // The page shows the key, so there is nothing to guess and nothing to count.
         if step.is_none() {
             return Ok(Some(CodeRefusal::Wrong));
@@ -200,7 +227,7 @@ impl Provider {
         }
 
         let stored_key = TotpKey::decrypt(&enrollment.secret_sealed, self.data_key()?)?;
-        let step = stored_key.step_of(code, self.now());
+        let step = stored_key.step_of(code, self.device_time());
         let attempt = Some(checked.attempt(step));
         let command = RecordTotpAttempt { attempt, enrollment_id: enrollment.id.clone() };
         match self.execute(command, &browser.origin, browser.deadline).await {
@@ -213,6 +240,11 @@ impl Provider {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The seconds that a device should have. The time of the group lags behind after a suspension.
+    fn device_time(&self) -> u64 {
+        LogTime::from_micros(self.0.server.replica.real_time().0).as_seconds()
     }
 
     /// The local state could lack an enrollment or a reset.

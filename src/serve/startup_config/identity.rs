@@ -202,7 +202,10 @@ mod tests {
             connectors: Some(vec![
                 Ok(connector_with("good", "mockPassword")),
                 Ok(connector_with("bad", "weird")),
-                Err(InvalidConnector { id: "worse".into(), field: "config".into() }),
+                Err(InvalidConnector {
+                    id: "worse".into(),
+                    fault: muster_config::ConnectorFault::Field("config".into()),
+                }),
                 Ok(connector_with(&"x".repeat(limits::TEXT_BYTES_MAX + 1), "mockPassword")),
                 Ok(IdpConnector { name: "last".into(), ..connector_with("good", "mockPassword") }),
                 Ok(connector_with("good", "weird")),

@@ -104,7 +104,7 @@ impl StartupConfig {
             self.drop_replaced_root_token(&mut changes).await;
             let plan = self.plan(&changes).await;
             if !plan.errors.is_empty() {
-                self.report(&plan.errors);
+                self.report(&plan);
             }
 
             if plan.may_write && self.applied.is_none() {
@@ -203,7 +203,7 @@ impl StartupConfig {
         }
     }
 
-    fn report(&self, errors: &[SetupError]) {
+    fn report(&self, Plan { errors, stops_rollout, .. }: &Plan) {
         for SetupError { summary, detail } in errors {
             tracing::error!(
                 detail,
@@ -212,7 +212,7 @@ impl StartupConfig {
         }
 
         // A changed file reaches all running replicas, so there is no rollout to stop.
-        let kind = if self.applied.is_some() {
+        let kind = if self.applied.is_some() || !stops_rollout {
             ProblemKind::ConfigurationPending
         } else {
             ProblemKind::ConfigurationRefused

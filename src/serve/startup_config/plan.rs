@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
-use muster_config::PachydermEnvironment;
+use muster_config::{ConnectorFault, PachydermEnvironment};
 use muster_identity::validation::check_connector;
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_replica::CallError;
@@ -49,6 +49,8 @@ pub(super) struct Plan {
     pub(super) errors: Vec<SetupError>,
     /// Whether the valid parts are written.
     pub(super) may_write: bool,
+    /// Whether a replica that starts with these errors should stop its rollout.
+    pub(super) stops_rollout: bool,
 }
 
 pub(super) struct Planner<'a> {
@@ -68,7 +70,11 @@ impl Planner<'_> {
         // A new group has nothing to lose, and is open to everybody until it has its root token.
         let has_connectors = self.state.identity().connectors().iter().next().is_some();
         let is_new_group = !self.state.auth().is_on() && !has_connectors;
-        Plan { may_write: errors.is_empty() || (is_new_group && !has_conflict), errors }
+        Plan {
+            may_write: errors.is_empty() || (is_new_group && !has_conflict),
+            stops_rollout: errors.len() > self.misplaced_in_stored_connectors(),
+            errors,
+        }
     }
 
     fn invalid_parts(&self) -> Vec<SetupError> {
@@ -99,6 +105,16 @@ impl Planner<'_> {
             }
         }
         errors
+    }
+
+    /// An earlier release may have run with these documents, and the group must survive its upgrade.
+    fn misplaced_in_stored_connectors(&self) -> usize {
+        let invalid =
+            self.wanted.identity.connectors.iter().flatten().filter_map(|it| it.as_ref().err());
+        invalid
+            .filter(|it| matches!(it.fault, ConnectorFault::MisplacedRestriction(_)))
+            .filter(|it| self.state.identity().connectors().get(&it.id).is_some())
+            .count()
     }
 
     /// An older replica would ask for no code. A new group has no such replica, although it stores its first

@@ -109,3 +109,9 @@ impl<'a> Accounts<'a> {
         self.identity.sign_ins.accounts.named(&UserName::folded(name))
     }
 }
+
+pub(crate) fn has_given_up(account: &Account, email: &str) -> bool {
+    let is_current =
+        current_address(account).is_some_and(|it| UserName::are_same(&it.email, email));
+    !is_current && account.addresses.iter().any(|it| UserName::are_same(&it.email, email))
+}

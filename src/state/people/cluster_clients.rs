@@ -8,7 +8,7 @@ use crate::fleet::OWN_ID;
 pub const AUDIENCE_PREFIX: &str = "audience:server:client_id:";
 
 /// The path at which pachd receives logins, which cannot be configured.
-pub(super) const PACHD_CALLBACK: &str = "/authorization-code/callback";
+pub const PACHD_CALLBACK: &str = "/authorization-code/callback";
 
 /// The clients that accept an ID token: the clients that the scopes name, and the requesting one.
 pub(super) fn audience<'a>(client: &'a str, scopes: &'a [String]) -> impl Iterator<Item = &'a str> {

@@ -6,13 +6,12 @@
 //! Whoever has the password can enroll while there is no enrollment. So only a reset deletes one: it
 //! outlives its account and its connector, and is never displaced.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use muster_log::command::Kind;
 use muster_log::{
-    Account, Command, EnrollTotp, Grant, Person, RecordTotpAttempt, ReencryptTotp, Rejection,
-    RejectionKind, ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment, reply,
+    Command, EnrollTotp, Grant, Person, RecordTotpAttempt, ReencryptTotp, Rejection, RejectionKind,
+    ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -22,10 +21,11 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::current_address;
+use crate::identity::addresses::{current_address, has_given_up};
 use crate::identity::codes;
 use crate::identity::grants::{grant_invalid, user_of};
 use crate::level::Feature;
+use crate::people::People;
 use crate::people::end_access::Scope;
 use crate::{LogTime, State, limits, rejection};
 
@@ -63,7 +63,7 @@ impl<'a> CheckedAttempt<'a> {
     }
 
     fn enrollment<'s>(&self, state: &'s State) -> Option<&'s TotpEnrollment> {
-        state.identity.sign_ins.totp.of_person(&self.login.connector_id, self.person)
+        state.accounts().enrollment_of_person(&self.login.connector_id, self.person)
     }
 
     fn use_code(&self, enrollment: &mut TotpEnrollment, step: u64) -> Result<(), Rejection> {
@@ -96,12 +96,6 @@ fn count_wrong_code(enrollment: &mut TotpEnrollment, now: LogTime) {
 pub(crate) fn is_wrong_code(command: &Command) -> bool {
     let Some(Kind::RecordTotpAttempt(record)) = &command.kind else { return false };
     record.attempt.as_ref().is_some_and(|attempt| attempt.step.is_none())
-}
-
-fn has_given_up(account: &Account, email: &str) -> bool {
-    let is_current =
-        current_address(account).is_some_and(|it| UserName::are_same(&it.email, email));
-    !is_current && account.addresses.iter().any(|it| UserName::are_same(&it.email, email))
 }
 
 fn user_of_attempt(attempt: Option<&TotpAttempt>) -> Option<String> {
@@ -179,6 +173,31 @@ impl ReplicatedCommand for RecordTotpAttempt {
     }
 }
 
+impl<'a> People<'a> {
+    /// The enrollments that a reset for this user deletes.
+    pub fn enrollments_to_reset(self, user: &str) -> Result<Vec<&'a TotpEnrollment>, Rejection> {
+        let person = self.find_person(user)?;
+        let accounts = self.accounts();
+
+        // The address is all that remains after the clean-up of an idle account.
+        let given = UserName::without_prefix(user);
+        let mut found = accounts.enrollments_at(given);
+        for account in accounts.accounts_of(&person) {
+            // A former address may mean its new owner, so it must not open the previous one's account.
+            if has_given_up(account, given) {
+                continue;
+            }
+            found.extend(accounts.enrollments_named(&account.id));
+            if let Some(address) = current_address(account).filter(|it| !it.is_passed_on) {
+                found.extend(accounts.enrollments_at(&address.email));
+            }
+        }
+        found.sort_by_key(|enrollment| &enrollment.id);
+        found.dedup();
+        Ok(found)
+    }
+}
+
 impl ReplicatedCommand for ResetTotp {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
@@ -192,27 +211,14 @@ impl ReplicatedCommand for ResetTotp {
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         let person = state.people().find_person(&self.user)?;
 
-        // The address is all that remains after the clean-up of an idle account. A former address may mean
-        // its new owner, so it must not open the account of the previous one to a new enrollment.
-        let given = UserName::without_prefix(&self.user);
-        let mut names = vec![given.to_owned()];
-        for account in
-            state.accounts().accounts_of(&person).into_iter().filter(|it| !has_given_up(it, given))
-        {
-            names.push(account.id.clone());
-            names.extend(
-                current_address(account).filter(|it| !it.is_passed_on).map(|it| it.email.clone()),
-            );
-        }
-        let table = &mut state.identity.sign_ins.totp;
-        let found = names.iter().flat_map(|name| table.named(&UserName::folded(name)));
-        let ids: BTreeSet<String> = found.map(|enrollment| enrollment.id.clone()).collect();
+        let enrollments = state.people().enrollments_to_reset(&self.user)?;
+        let ids: Vec<String> = enrollments.iter().map(|it| it.id.clone()).collect();
         if ids.is_empty() {
             return Err(rejection::with_subject(RejectionKind::TotpUnknown, &self.user));
         }
 
         for id in &ids {
-            table.remove(id);
+            state.identity.sign_ins.totp.remove(id);
         }
         let ended = state.people_handler().end_access(Scope::AllSessions(&person));
         Ok(reply::Kind::SessionsEnded(SessionsEnded {

@@ -187,3 +187,29 @@ fn a_locked_user_and_a_group_below_level_9_cannot_enroll() {
     "#]],
     );
 }
+
+#[test]
+fn an_enrollment_follows_its_account_to_a_new_address() {
+    check(
+        "at=10 totp-enroll a key=k step=5
+         code-issue c client=app user=ann@x uid=ann
+         at=20 code-issue d client=app user=lee@x uid=ann
+         totp-reset user:ann@x as=root
+         totp b of=a uid=anna
+         totp-enroll b key=k step=5 uid=anna
+         totp-enroll e key=k step=5 by=other mail=lee@x
+         totp-reset user:ann@x as=root
+         totp f of=a step=6 mail=lee@x",
+        &expect![[r#"
+            done
+            done
+            done
+            rejected: TOTP_UNKNOWN user:ann@x
+            rejected: GRANT_INVALID login
+            done
+            rejected: GRANT_INVALID login
+            0 ended
+            done
+        "#]],
+    );
+}

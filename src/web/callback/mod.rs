@@ -101,6 +101,8 @@ async fn handle_callback(
         .increment(1);
     let mut response = match to_console {
         Some(redirect) if page == Page::SignedIn => redirect,
+        Some(_) if page == Page::LoginUnknown => console::repeat_login(callbacks.context, &request)
+            .unwrap_or_else(|| page.response(&request)),
         _ => page.response(&request),
     };
     if let Err(seconds) = allowed {

@@ -86,7 +86,8 @@ impl Page {
                 "This sign-in is no longer valid",
                 "The sign-in took too long, was already completed, or was started on another \
                  server.",
-                START_AGAIN,
+                "Start again from your terminal or application. If you have just set up an \
+                 authenticator app, that app is ready.",
             ),
             Page::Invalid => Message::new(
                 StatusCode::BAD_REQUEST,

@@ -15,6 +15,8 @@ pub(super) enum Cookie {
     Session,
     /// The `state` of a login at the provider, a space, and the page to continue with.
     Login,
+    /// Set if that login replaces an expired one, which happens only once.
+    RepeatedLogin,
     /// The result of a form, for the next page.
     Notice,
     Theme,
@@ -49,6 +51,7 @@ impl Cookies<'_> {
         let name = match cookie {
             Cookie::Session => "session",
             Cookie::Login => "login",
+            Cookie::RepeatedLogin => "repeated",
             Cookie::Notice => "notice",
             Cookie::Theme => "theme",
         };

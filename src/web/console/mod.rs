@@ -43,7 +43,7 @@ use self::pages::{
     silence_actions, silence_form, silence_schedule, silences,
 };
 use self::request_context::RequestContext;
-pub(super) use self::sign_in::continue_login;
+pub(super) use self::sign_in::{continue_login, repeat_login};
 use super::cross_site;
 use super::page::Message;
 use super::server::{FORM_TIMEOUT, get_or_head};

@@ -172,6 +172,7 @@ pub(super) async fn start_login(context: &RequestContext) -> Outcome {
             let login = login.into_inner();
             let mut response = redirect(&login.login_url);
             context.cookies().set(&mut response, Cookie::Login, &format!("{} {next}", login.state));
+            context.cookies().set(&mut response, Cookie::RepeatedLogin, context.get("repeated"));
             response
         }
         Err(status) => form(context, next, Some(&status)),
@@ -194,6 +195,24 @@ pub(crate) fn continue_login(
     let login = Cookies { server, request }.get(Cookie::Login);
     let is_own = server.config.console && login.split_once(' ')?.0 == state;
     is_own.then(|| redirect("/console/sign-in/finish"))
+}
+
+/// Starts an expired login of the console anew, as after the slow set-up of an authenticator app.
+/// The session at the provider then completes it.
+pub(crate) fn repeat_login(
+    server: &'static ServerContext,
+    request: &HttpRequest,
+) -> Option<HttpResponse> {
+    let cookies = Cookies { server, request };
+    if !cookies.get(Cookie::RepeatedLogin).is_empty() {
+        return None;
+    }
+    let login = cookies.get(Cookie::Login);
+    let (_, next) = login.split_once(' ')?;
+    Some(redirect(&url(
+        "/console/sign-in/provider",
+        &[("next", next), ("moved", "1"), ("repeated", "1")],
+    )))
 }
 
 pub(super) async fn finish_login(context: &RequestContext) -> Outcome {

@@ -25,6 +25,8 @@ pub(super) enum Cookie {
     Form,
     /// The ID of the connector that was used last, in hexadecimal.
     LastConnector,
+    /// A digest of the last form whose one-time code was refused. A reload sends that form again.
+    RefusedCode,
 }
 
 impl Cookie {
@@ -43,6 +45,7 @@ impl Cookie {
         let name = match self {
             Cookie::Session => "session",
             Cookie::Form => "form",
+            Cookie::RefusedCode => "code",
             Cookie::LastConnector => "connector",
         };
         format!("{}muster-{name}", host_prefix(issuer))

@@ -12,6 +12,7 @@ use muster_login::provider::{
     CallbackOutcome, LoginError, NextStep, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
 };
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
+use sha2::{Digest as _, Sha256};
 use tracing::Instrument as _;
 use url::Url;
 
@@ -156,11 +157,14 @@ impl ProviderRequest {
         let browser = self.browser();
         let request = self.authorization_request(parameters)?;
         let hint = parameters.get("id_token_hint");
-        if let Some(url) =
+        if let Some(response) =
             provider.resume_session(&self.view, connector, &request, hint, &browser).await?
         {
             count("signed_in");
-            return Ok(self.redirect_at_start(&url));
+            return Ok(match &response {
+                BrowserRequest::Redirect(url) => self.redirect_at_start(url),
+                BrowserRequest::Post { .. } => to_application(&response),
+            });
         }
         let started = provider.start_login(&self.view, connector, request, &browser).await?;
         Ok(self.send_to_connector(connector, &started))
@@ -172,7 +176,8 @@ impl ProviderRequest {
             None => self.redirect_at_start(&self.form_path(connector, &started.id)),
             Some(BrowserRequest::Redirect(url)) => self.redirect_at_start(url),
             Some(BrowserRequest::Post { url, fields }) => {
-                let form = RequestForm { url, fields };
+                let form =
+                    RequestForm { url, fields, text: "Your identity provider signs you in." };
                 render(HttpResponse::Ok().insert_header(submitting_form_policy()), &form)
             }
         };
@@ -286,8 +291,21 @@ impl ProviderRequest {
         if let Err(seconds) = self.check_page_limit(Limit::Callback) {
             return too_many(pages::TOO_MANY, seconds);
         }
+        // Each form has another ticket, so only a reload repeats both values.
         let code = self.form.get("code");
-        match self.provider().check_code(&login.transaction, ticket, code, &self.browser()).await {
+        let digest = hex::encode(Sha256::new().chain_update(ticket).chain_update(code).finalize());
+        let new_code = (self.cookie(Cookie::RefusedCode) != digest).then_some(code);
+
+        match self
+            .provider()
+            .check_code(&login.transaction, ticket, new_code, &self.browser())
+            .await
+        {
+            Ok(NextStep::EnterCode(request)) => {
+                let mut response = self.code_form(login, &request);
+                add_cookie(&mut response, &Cookie::RefusedCode.set(self.view.issuer(), &digest));
+                response
+            }
             Ok(step) => self.continue_login(login, &step),
             Err(error) => self.error_response(&error, pages::error_message(&error)),
         }
@@ -297,6 +315,9 @@ impl ProviderRequest {
         match step {
             NextStep::SignedIn(signed_in) => self.redirect_signed_in(login, signed_in),
             NextStep::EnterCode(request) => self.code_form(login, request),
+            NextStep::StartAgain(signed_in) => {
+                self.with_session(pages::APP_READY.response(), login, signed_in)
+            }
         }
     }
 
@@ -431,10 +452,18 @@ impl ProviderRequest {
     }
 
     fn redirect_signed_in(&self, login: &PendingLogin, signed_in: &SignedIn) -> HttpResponse {
+        self.with_session(to_application(&signed_in.response), login, signed_in)
+    }
+
+    fn with_session(
+        &self,
+        response: HttpResponse,
+        login: &PendingLogin,
+        signed_in: &SignedIn,
+    ) -> HttpResponse {
         count("signed_in");
         self.note_successful_login(&login.transaction.connector);
-        let mut response =
-            self.delete_login(redirect(StatusCode::SEE_OTHER, &signed_in.url), login);
+        let mut response = self.delete_login(response, login);
         let issuer = self.view.issuer();
         let connector = hex::encode(&login.transaction.connector);
         add_cookie(&mut response, &Cookie::Session.set(issuer, &signed_in.session));
@@ -443,11 +472,21 @@ impl ProviderRequest {
     }
 }
 
+fn to_application(response: &BrowserRequest) -> HttpResponse {
+    match response {
+        BrowserRequest::Redirect(url) => redirect(StatusCode::SEE_OTHER, url),
+        BrowserRequest::Post { url, fields } => {
+            let form = RequestForm { url, fields, text: "You now return to your application." };
+            render(HttpResponse::Ok().insert_header(submitting_form_policy()), &form)
+        }
+    }
+}
+
 /// The redirect, if the application is informed of the error.
 fn application_redirect(error: &LoginError) -> Option<HttpResponse> {
     if let LoginError::InvalidRequest(refusal) = error {
         return match refusal {
-            AuthorizationRejection::Redirect(url) => Some(redirect(StatusCode::SEE_OTHER, url)),
+            AuthorizationRejection::Redirect(response) => Some(to_application(response)),
             AuthorizationRejection::ShowPage(wrong) => {
                 tracing::info!(reason = ?wrong, "authorization request rejected");
                 None

@@ -12,6 +12,11 @@ use super::pages::{self, LogoutForm};
 use super::request::ProviderRequest;
 use crate::page::{form_policy, render};
 
+/// The query parameter with which a posted logout tells the next request that it has succeeded.
+const HAS_ENDED: &str = "muster_ended";
+/// Of a client ID in the log, which anybody can choose.
+const CLIENT_CHARS_MAX: usize = 100;
+
 impl ProviderRequest {
     /// `/logout`. Ends the session of the application's ID token at once, and another one of this
     /// browser after the user's confirmation.
@@ -41,11 +46,13 @@ impl ProviderRequest {
         }
 
         let has_ended = hinted.or(confirmed).is_some();
+        if let Some(error) = request.error {
+            let client = muster_text::shorten::first_chars(&request.client_id, CLIENT_CHARS_MAX);
+            tracing::warn!(?error, client, "logout without the requested redirect");
+        }
         match request.error {
             None => (),
-            Some(error) if has_ended => {
-                tracing::warn!(?error, "logout without the requested redirect");
-            }
+            Some(_) if has_ended || !self.query().get(HAS_ENDED).is_empty() => (),
             Some(LogoutError::InvalidHint) => {
                 return mark_as_stale(pages::LOGOUT_HINT_INVALID.response());
             }
@@ -56,6 +63,9 @@ impl ProviderRequest {
 
         let mut response = match request.redirect {
             Some(url) => redirect(StatusCode::SEE_OTHER, &url),
+            None if request.error == Some(LogoutError::UnregisteredRedirectUri) => {
+                pages::SIGNED_OUT_WITHOUT_REDIRECT.response()
+            }
             None => pages::SIGNED_OUT.response(),
         };
         add_cookie(&mut response, &Cookie::Session.set(self.view.issuer(), SIGNED_OUT));
@@ -78,13 +88,14 @@ impl ProviderRequest {
             Some(LogoutError::InvalidHint) => {
                 query.append_pair("id_token_hint", "invalid");
             }
-            Some(error) if hinted.is_some() => {
-                tracing::warn!(?error, "logout without the requested redirect");
-            }
+
             Some(LogoutError::UnregisteredRedirectUri) | None => {
                 let given =
                     ["post_logout_redirect_uri", "state"].map(|name| (name, self.form.get(name)));
                 query.append_pair("client_id", &request.client_id).extend_pairs(given);
+                if hinted.is_some() && request.error.is_some() {
+                    query.append_pair(HAS_ENDED, "1");
+                }
             }
         }
 

@@ -19,10 +19,11 @@ pub(super) struct ConnectorSelection<'a> {
     pub(super) is_first_last_used: bool,
 }
 
-/// Posts a request to an identity provider.
+/// Posts a request to an identity provider, or a response to an application.
 #[derive(Template)]
 #[template(path = "request_form.html")]
 pub(super) struct RequestForm<'a> {
+    pub(super) text: &'a str,
     pub(super) url: &'a str,
     pub(super) fields: &'a [(&'static str, String)],
 }
@@ -135,6 +136,20 @@ pub(super) const SIGNED_OUT: Message<'_> = Message::new(
     "You are signed out",
     "You may also have to sign out of applications that are still open.",
     "You can close this page.",
+);
+
+pub(super) const SIGNED_OUT_WITHOUT_REDIRECT: Message<'_> = Message::new(
+    StatusCode::OK,
+    "You are signed out, but cannot return to the application",
+    "The application's address is not registered here (unregistered post_logout_redirect_uri).",
+    "You can close this page. Tell your administrator about this error.",
+);
+
+pub(super) const APP_READY: Message<'_> = Message::new(
+    StatusCode::OK,
+    "Your authenticator app is ready",
+    "Keep its new entry. Your cluster waits only three minutes for a login, and has stopped waiting.",
+    "Run pachctl auth login again. You do not have to set up the app again.",
 );
 pub(super) const LOGOUT_FAILED: Message<'_> = Message::new(
     StatusCode::SERVICE_UNAVAILABLE,

@@ -220,6 +220,7 @@ async fn a_logout_works_after_the_expiry_without_the_cookie_and_with_bad_paramet
     ];
     let done = Visitor::at(0).get(&replicas, &format!("/logout?{}", encode_form(&query))).await;
     assert_eq!((done.status, done.location.as_str()), (200, ""));
+    assert!(done.body.contains("unregistered post_logout_redirect_uri"), "{done:?}");
     assert_eq!([status(&first).await, status(&second).await], [401, 200]);
 
     let path = "/logout?id_token_hint=of-a-replaced-key";

@@ -109,7 +109,8 @@ async fn nothing_from_before_the_setting_or_a_reset_leads_around_the_code() {
     assert!(cli.ok(&["user", "describe", MOCK_EMAIL]).contains("test, enrolled"));
 
     let mut pending = Login::start(&replicas).await;
-    cli.ok(&["user", "reset-totp", &MOCK_EMAIL.to_uppercase()]);
+    let reset = cli.run(&["user", "reset-totp", &MOCK_EMAIL.to_uppercase()]);
+    assert!(reset.err.contains(&format!("deleted the enrollment of {MOCK_EMAIL} (")), "{reset:?}");
     assert_eq!(pending.enter(&replicas, 0, &code(&key, 1)).await.status, 400);
     assert!(cli.fails(&["user", "reset-totp", MOCK_EMAIL]).contains("has not enrolled"));
     assert!(authorize(&mut user.browser, &replicas).await.location.contains("/test/login"));
@@ -216,4 +217,30 @@ async fn the_setting_is_rejected_where_it_would_not_be_enforced() {
 
     let keyless = start_setup_with_auth(1, Setup::with_flags(&["--allow-mock-connectors"])).await;
     assert!(refusal(&root_cli(&keyless, 0), STRICT).contains("data-key-file"));
+}
+
+#[tokio::test]
+async fn a_code_raises_no_copied_cookie_and_a_reload_is_no_attempt() {
+    let replicas = start_provider(1).await;
+    let mut user = Login::start(&replicas).await;
+    let mut copy = user.browser.clone();
+    let key = enrolled(&replicas).await;
+
+    user.url = authorize(&mut user.browser, &replicas).await.location;
+    user.page = user.browser.post(&user.url, &[("login", "admin"), ("password", "password")]).await;
+    assert_eq!(user.enter(&replicas, 0, "12345").await.status, 401);
+    for _ in 0..5 {
+        assert_eq!(user.enter(&replicas, 0, "12345").await.status, 200);
+    }
+    let mut grouped = code(&key, 1);
+    grouped.insert(3, '-');
+    assert_eq!(user.enter(&replicas, 0, &grouped).await.status, 303);
+    assert!(authorize(&mut copy, &replicas).await.location.contains("/test/login"));
+
+    let cli = root_cli(&replicas, 0);
+    cli.ok_with(
+        &["idp", "update-connector"],
+        &STRICT.replace("true", "false").replace("n: 1", "n: 2"),
+    );
+    assert!(cli.run(&["doctor"]).out.contains("Users of connector test have enrolled"));
 }

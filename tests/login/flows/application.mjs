@@ -58,6 +58,8 @@ export class Application {
         return response.writeHead(302, { location }).end();
       }
       case '/callback':
+        this.callbackMethod = request.method;
+        Object.assign(query, Object.fromEntries(new URLSearchParams(await text(request))));
         if (query.error) return show(query.error);
         this.tokens = await this.client.callback(`${this.url}/callback`, query, this.logins.get(query.state));
         return show('signed in', '<a href="/sign-out">Sign out</a>');

@@ -57,6 +57,31 @@ export function totpScenarios(site, server, visit) {
     assert.equal((await login.ended).code, 0);
   });
 
+  const formPost = () => visit({ scripts: true }, async (visitor) => {
+    await visitor.page.goto(`${wiki.url}/?response_mode=fragment`);
+    await visitor.sees('Wiki: invalid_request');
+    await visitor.page.goto(`${wiki.url}/?response_mode=form_post`);
+    await visitor.signIn(server, connector);
+    await enterCode(visitor, '30 seconds');
+    await visitor.sees('Wiki: signed in');
+    assert.equal(wiki.callbackMethod, 'POST');
+  });
+
+  const slowConsole = () => visit({ scripts: false }, async (visitor) => {
+    // Muster treats a login that it has never started like one that has expired.
+    const started = await visitor.page.request.get(new URL('/console/sign-in/provider', site.balancer.url).href, { maxRedirects: 0 });
+    const url = new URL(started.headers().location);
+    const state = [...url.searchParams.get('state')].reverse().join('');
+    url.searchParams.set('state', state);
+    const cookie = (await visitor.page.context().cookies()).find((it) => it.name.includes('console-login'));
+    await visitor.page.context().addCookies([{ ...cookie, value: Buffer.from(`${state} /console`).toString('base64url') }]);
+
+    await visitor.page.goto(url.href);
+    await startEnrollment(visitor);
+    await enterCode(visitor, 'now');
+    await visitor.page.locator('form.account').waitFor({ state: 'attached' });
+  });
+
   return {
     'one-time codes: an application, the command line and a device, the leader fails after the password': async () => {
       await site.addConnector(connector);
@@ -64,6 +89,9 @@ export function totpScenarios(site, server, visit) {
       await terminal();
       await group.admin(['user', 'reset-totp', server.user.login]);
       await device();
+      await group.admin(['user', 'reset-totp', server.user.login]);
+      await slowConsole();
+      await formPost();
     },
   };
 }

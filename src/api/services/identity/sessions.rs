@@ -8,7 +8,9 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_replica::status::require_feature;
+use muster_state::State;
 use muster_state::auth::user_name::UserName;
+use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
 use muster_state::level::Feature;
@@ -52,7 +54,12 @@ impl IdentityService {
         let command = log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
-        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens }))
+        Ok(Response::new(RevokeSessionsResponse {
+            number,
+            tokens,
+            refresh_tokens,
+            enrollments: Vec::new(),
+        }))
     }
 
     pub(crate) async fn reset_totp(
@@ -68,9 +75,11 @@ impl IdentityService {
         }
 
         let command = log::ResetTotp { user: UserName::of_address(name).into_principal() };
+        let found = state.people().enrollments_to_reset(&command.user).unwrap_or_default();
+        let enrollments = found.into_iter().map(|it| enrollment_owner(&state, it)).collect();
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
-        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens }))
+        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens, enrollments }))
     }
 
     pub(crate) async fn unlock_password(
@@ -110,4 +119,12 @@ fn session_message(session: &log::BrowserSession) -> BrowserSession {
         user_agent: session.user_agent.clone(),
         clients: session.client_ids.clone(),
     }
+}
+
+fn enrollment_owner(state: &State, enrollment: &log::TotpEnrollment) -> String {
+    let table = &state.identity().sign_ins().accounts;
+    let accounts = enrollment.accounts.iter().filter_map(|id| table.get(id, state.time()));
+    let names: Vec<_> = accounts.map(|account| AccountRef::of_row(account).name()).collect();
+    let address = state.accounts().enrolled_address(enrollment);
+    if names.is_empty() { address.to_owned() } else { format!("{address} ({})", names.join(", ")) }
 }

@@ -48,8 +48,7 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
 
     let record = state.identity().connectors().get(key.connector);
     let connector = record.and_then(|record| view.server.open_connector(record));
-    let enrollment =
-        state.identity().sign_ins().totp.of_user(key, &current.email, &account.other_names);
+    let enrollment = state.accounts().enrollment_of(key, &current.email, &account.other_names);
     let refusal = match enrollment.filter(|it| view.now < it.blocked_until()) {
         Some(blocked) => format!(
             "{} wrong one-time codes block it for another {} min",

@@ -1,6 +1,5 @@
 //! Connectors to upstream identity providers.
 
-use muster_identity::connectors::restrictions_beside_config;
 use muster_identity::protobuf_struct;
 use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, GetIdpConnectorRequest, IdpConnector,
@@ -175,10 +174,7 @@ pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
     };
 
     let kind = kind?;
-    let misplaced = restrictions_beside_config(&kind, &given);
-    if !misplaced.is_empty() {
-        return Err(misplaced.join("; "));
-    }
+    muster_config::check_beside_config(&kind, &given).map_err(|fault| fault.to_string())?;
 
     input::warn_of_ignored(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
     Ok(IdpConnector {

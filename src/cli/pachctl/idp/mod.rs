@@ -148,10 +148,14 @@ async fn unlock(server: &Server, name: String, connector: String) -> Result<(), 
     let response = server.call(server.provider().unlock_password(request)).await;
     let response =
         response.map_err(|status| request_failure(server, "cannot unlock the name at", &status))?;
+    output::write_stderr_line(
+        "note: this does not end a block after wrong one-time codes. muster user describe ADDRESS \
+         shows when that ends. If the device is lost, run muster user reset-totp ADDRESS",
+    );
     output::data(if response.had_wrong_passwords {
         "unlocked\n"
     } else {
-        "this name has no failed login attempts; the rate limit for the user's network may apply\n"
+        "this name has no failed login attempts with a password; the rate limit for the user's network may apply\n"
     })
 }
 

@@ -226,7 +226,12 @@ pub(in crate::console) async fn reset_totp(context: &RequestContext) -> Outcome 
         .run("Reset the codes", async {
             let request = ResetTotpRequest { user: user.clone() };
             let reset = ProviderClient::new(context.channel()).reset_totp(request).await;
-            reset.map(|_| "You have reset the one-time codes.".to_owned())
+            reset.map(|reset| {
+                format!(
+                    "You have reset the one-time codes of {}.",
+                    reset.get_ref().enrollments.join(" and ")
+                )
+            })
         })
         .await
 }
