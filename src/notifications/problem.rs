@@ -207,7 +207,11 @@ impl ProblemDescription {
                 | DowntimeCause::NotStarted => problem,
             },
             Kind::RegionDisrupted | Kind::FleetDisrupted if has_reason => {
-                with(CHECK_COMMON_CAUSE, CLUSTER_IS_DOWN)
+                let component =
+                    Component::of_problem(&event.reason).filter(|it| *it != Component::Pachd);
+                let advice = component
+                    .map_or(CHECK_COMMON_CAUSE, |it| ProblemDescription::of_component(it).advice);
+                with(advice, CLUSTER_IS_DOWN)
             }
             Kind::RestoreQuarantined if !event.current.is_empty() => {
                 with(problem.advice, RESTORED_VOLUMES)

@@ -249,6 +249,10 @@ fn incident_message(
         labels: incident.labels.iter().map(|it| (it.key.clone(), it.value.clone())).collect(),
         reported_labels: incident.reported_labels.clone(),
         last_seen: incident.last_worked().and_then(LogTime::to_proto),
+        outage_seconds: incident
+            .resolution()
+            .filter(|_| incident.kind() == IncidentKind::ClusterUnheard)
+            .map(|end| end.duration().as_secs()),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
             time: it.time().to_proto(),

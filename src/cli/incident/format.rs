@@ -38,7 +38,12 @@ pub(super) fn format_list(response: &ListIncidentsResponse) -> String {
 
 fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
     let times = incident.opened_at.zip(incident.resolved_at);
-    let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
+    let open_ms = times.map(|(start, end)| milliseconds_between(&start, &end));
+    let lasted = incident
+        .outage_seconds
+        .map(|seconds| seconds.saturating_mul(1000))
+        .or(open_ms)
+        .map(format_duration);
     // The title of an incident about Muster names its subject. An earlier release sends no title.
     let (problem, subject) = if incident.works_again {
         (

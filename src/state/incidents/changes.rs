@@ -149,7 +149,9 @@ impl IncidentHandler<'_> {
     pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
         if end.duration().is_zero() {
-            end.set_duration(self.entry.time - incident.opened());
+            end.set_duration(
+                self.entry.time - incident.outage_start().unwrap_or(incident.opened()),
+            );
         }
         end.set_severity(Severity::Info);
         self.add_update(incident.id, update_of(IncidentChange::Resolved), end);

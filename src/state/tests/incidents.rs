@@ -479,3 +479,22 @@ fn flapping_does_not_hide_a_reported_outage() {
     let outage = ["", "problem=etcd", "problem=etcd", "problem=etcd", ""];
     assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Warning: 12 ClusterDown"]);
 }
+
+#[test]
+fn a_heartbeat_before_the_first_report_of_a_new_leader_is_no_downtime() {
+    for (level, is_absent) in [(9, true), (level::NEWEST, false)] {
+        let mut replica = monitored_at(level, "1 add a x secret=s", 1);
+        for line in [
+            "configure-monitoring grace=4 as=internal",
+            "at=64 heartbeat a/s every=4",
+            "at=65 evaluate as=internal",
+            "at=76 heartbeat a/s every=4",
+            "at=77 evaluate term=2 as=internal",
+        ] {
+            replica.run_line(line);
+        }
+        let timeline = replica.state.fleet().get("a").unwrap().health.timeline();
+        let totals = timeline.totals(&(LogTime::from_seconds(64)..LogTime::from_seconds(77)));
+        assert_eq!(!totals.absent.is_zero(), is_absent, "{timeline:?}");
+    }
+}

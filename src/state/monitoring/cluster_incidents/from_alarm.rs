@@ -142,6 +142,11 @@ impl Monitor<'_> {
     fn note_troubles(&mut self, id: &str, cluster: &Cluster, alarm: Alarm) {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
+        // The notification was then about the absence, even if the alarm is still about a failure.
+        let is_absent = cluster.health.timeline().liveness() == Liveness::Absent;
+        if is_absent && incident.troubles.is_empty() && self.entry.has(Feature::FreshEvidence) {
+            names.push(Trouble::Absence.name());
+        }
         if incident.troubles.is_empty() && alarm.is_confirmed() {
             names.extend(
                 self.evaluator().contributing_troubles(cluster).into_iter().map(Trouble::name),
