@@ -231,6 +231,7 @@ rpcs! {
     MANAGEMENT_FORGET_USERS = rpc("/muster.v1.Management/ForgetUsers", LockUser::ACCESS, Always("delete", "the {}"), USUAL, General);
     MANAGEMENT_GET_ACCESS = rpc("/muster.v1.Management/GetAccess", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_GET_LICENSE_DELIVERY = rpc("/muster.v1.Management/GetLicenseDelivery", FLEET_READ, Denials, USUAL, General);
+    MANAGEMENT_GET_OWN_ACCESS = rpc("/muster.v1.Management/GetOwnAccess", Token, Denials, USUAL, General);
     MANAGEMENT_LIST_ACCESS = rpc("/muster.v1.Management/ListAccess", ACCESS_READ, Denials, USUAL, General);
     MANAGEMENT_LIST_DIRECTORIES = rpc("/muster.v1.Management/ListDirectories", ACCESS_READ, Denials, USUAL, General);
     MANAGEMENT_LIST_ENROLLMENT_TOKENS = rpc("/muster.v1.Management/ListEnrollmentTokens", FLEET_READ, Denials, USUAL, General);

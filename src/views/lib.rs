@@ -11,6 +11,7 @@ pub mod fleet;
 pub mod group_health;
 pub mod label;
 pub mod management;
+pub mod own_access;
 pub mod review;
 pub mod shell;
 pub mod silences;

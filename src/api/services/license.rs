@@ -254,7 +254,7 @@ fn cluster_status(id: &str, cluster: &Cluster) -> ClusterStatus {
     }
 }
 
-fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
+pub(super) fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
     UserClusterInfo {
         id: id.to_owned(),
         cluster_deployment_id: cluster.deployment_id().to_owned(),

@@ -1,5 +1,6 @@
 //! `muster access …`: who has which role where.
 
+mod own;
 pub(crate) mod review;
 
 use std::time::Duration;
@@ -7,7 +8,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
     AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
-    GetAccessResponse, LeftoverRole, ListAccessRequest, ListRequest,
+    GetAccessResponse, GetOwnAccessRequest, GetOwnAccessResponse, LeftoverRole, ListAccessRequest,
+    ListRequest,
 };
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
@@ -25,7 +27,7 @@ use crate::cluster::list::fetch_page;
 use crate::cluster::{fleet_failure, sample};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 use crate::policy::format::policy_json;
 use crate::user::description::Description;
 use crate::user::locks::lock_json;
@@ -39,23 +41,36 @@ pub(crate) enum Access {
     #[command(alias = "review")]
     List(Box<Query>),
     /// Print the roles of one user, group or robot, and why it has them.
+    ///
+    /// Without a name, print your own clusters, your roles there, and how to connect. That needs no role.
     Describe(Box<Query>),
 }
 
 pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), Failure> {
+    let is_describe = matches!(command, Access::Describe(_));
     let (Access::List(query) | Access::Describe(query)) = command;
-    query.run(invocation).await
+    let server = query.connection.connect(invocation).await?;
+    match query.own_access(&server, is_describe).await? {
+        Some(access) if query.output == ReviewFormat::Json => {
+            output::data(&format!("{:#}\n", json!(own::json(&access))))
+        }
+        Some(access) => output::data(&own::text(&access)),
+        None => query.run(server, invocation).await,
+    }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Query {
-    /// E-mail address of a user, or `group:NAME` or `robot:NAME`. Default: everybody.
+    /// E-mail address of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
     principal: Option<String>,
     #[arg(long = "user", alias = "principal", value_name = "PRINCIPAL", hide = true, conflicts_with_all = ["principal", "all"])]
     flagged_principal: Option<String>,
     /// Print the roles of everybody, at Muster and at the clusters.
     #[arg(long, conflicts_with = "principal")]
     all: bool,
+    /// Print your own clusters, even if you may read the roles of everybody.
+    #[arg(long, conflicts_with_all = ["principal", "flagged_principal", "all"])]
+    mine: bool,
     /// Only these roles of the report.
     #[arg(long, value_name = "ROLE", value_delimiter = ',')]
     role: Vec<String>,
@@ -87,11 +102,58 @@ pub(crate) struct Query {
 }
 
 impl Query {
-    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+    /// The clusters of the caller, if the command asks for those.
+    async fn own_access(
+        &self,
+        server: &Server,
+        is_describe: bool,
+    ) -> Result<Option<GetOwnAccessResponse>, Failure> {
+        if self.mine && self.has_options_of_review() {
+            return Err(Failure::new("--mine takes no filter, and prints only a table or JSON")
+                .exit(Exit::Usage));
+        }
+        if !(self.mine || is_describe) || self.has_options_of_review() {
+            return Ok(None);
+        }
+
+        let response =
+            server.call(server.management().get_own_access(GetOwnAccessRequest {})).await;
+        let access = match response {
+            Ok(access) => access,
+            // The server is of an earlier release, or its auth is off.
+            Err(status) if !self.mine && status.code() == tonic::Code::Unimplemented => {
+                return Ok(None);
+            }
+            Err(status) => {
+                return Err(fleet_failure(server, "cannot get your clusters from", &status));
+            }
+        };
+
+        // Scripts of reviewers get the roles of everybody with this command.
+        let is_script = !UserName::is_user(&access.principal) || self.output != ReviewFormat::Table;
+        let wants_review = access.may_review && is_script && !self.mine;
+        Ok((!wants_review).then_some(access))
+    }
+
+    fn has_options_of_review(&self) -> bool {
+        let has_name = self.principal.is_some() || self.flagged_principal.is_some() || self.all;
+        let has_filter = !self.includes_muster()
+            || self.selection.needs_details()
+            || !self.role.is_empty()
+            || self.findings;
+        has_name || has_filter || self.refresh || self.wants_rows()
+    }
+
+    fn wants_rows(&self) -> bool {
+        self.headers.no_headers || [ReviewFormat::Csv, ReviewFormat::Name].contains(&self.output)
+    }
+
+    async fn run(mut self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
         self.principal = self.principal.or(self.flagged_principal.take());
-        let server = self.connection.connect(invocation).await?;
+
         let filter = Some(self.cluster_filter(&server).await?);
         let with_muster = self.includes_muster();
+        let wants_rows = self.wants_rows();
         if !with_muster && self.cluster.is_empty() && self.principal.is_none() {
             output::write_stderr_line("note: the filter leaves out the roles at Muster itself");
         }
@@ -107,8 +169,7 @@ impl Query {
         if self.refresh {
             review::refresh(&server, &request, self.wait, invocation).await?;
         }
-        let wants_rows = self.headers.no_headers
-            || [ReviewFormat::Csv, ReviewFormat::Name].contains(&self.output);
+
         let principal = match self.principal {
             Some(principal) if !wants_rows => principal,
             Some(_) | None => {

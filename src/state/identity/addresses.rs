@@ -105,7 +105,7 @@ impl<'a> Accounts<'a> {
     }
 
     /// The accounts that have or had this address, ID or other name.
-    pub(crate) fn accounts_named(self, name: &str) -> Vec<&'a Account> {
+    pub fn accounts_named(self, name: &str) -> Vec<&'a Account> {
         self.identity.sign_ins.accounts.named(&UserName::folded(name))
     }
 }

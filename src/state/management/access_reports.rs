@@ -3,7 +3,7 @@
 //! A report arrives in *parts*, so that no entry of the log is large. The last part replaces the
 //! previous report. The parts stay encoded, because no rule reads them and that form is the smallest.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess, reply};
@@ -13,6 +13,7 @@ use muster_types::v1::{AccessFacts, AccessRequest};
 use prost::Message as _;
 
 use super::Agents;
+use super::access_index::AccessIndex;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -31,6 +32,8 @@ pub struct AccessReports {
 pub struct AccessReport {
     /// In order, and all with one digest.
     parts: Vec<Arc<AccessPart>>,
+    /// Derived from the parts when the first user asks, and shared by all copies of the state.
+    index: Arc<OnceLock<AccessIndex>>,
 }
 
 impl AccessReport {
@@ -47,6 +50,11 @@ impl AccessReport {
             }
         }
         all
+    }
+
+    /// The report as if the cluster had only these principals. The cost follows their own bindings.
+    pub fn facts_of<'a>(&self, principals: impl IntoIterator<Item = &'a str>) -> AccessFacts {
+        self.index.get_or_init(|| AccessIndex::new(self.facts())).facts_of(principals)
     }
 
     /// The last part, which has `omission` and `has_exact_groups` of the whole report.
@@ -80,6 +88,7 @@ impl AccessReports {
         let cluster = part.cluster.clone();
         let is_last = part.is_last;
         report.parts.push(Arc::new(part));
+        report.index = Arc::default();
 
         if is_last {
             self.incoming.remove(&cluster);

@@ -5,6 +5,7 @@
 //! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
 //! it is unique. Log time never decreases, not even by a restore.
 
+mod access_index;
 pub mod access_reports;
 mod announced_ca;
 mod checks;

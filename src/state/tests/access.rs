@@ -166,6 +166,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
         /muster.v1.Management/GetAccess: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/GetLicenseDelivery: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/GetOwnAccess: every token
         /muster.v1.Management/ListAccess: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ListDirectories: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ListEnrollmentTokens: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root

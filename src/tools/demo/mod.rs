@@ -207,6 +207,9 @@ impl Demo {
         verbosity: Verbosity,
     ) -> Result<String, Failure> {
         let link = console_link(replicas).await?;
+        let user_link = replicas
+            .redirect_uri()
+            .replace("/authorization-code/callback", "/console/sign-in/provider");
         let config =
             write_config(folder, replicas).map_err(|error| storage_failure(folder, &error))?;
         let config = shell::quote(&config.to_string_lossy());
@@ -218,7 +221,8 @@ impl Demo {
         Ok(format!(
             "{text}\nThe demo runs until Ctrl-C. Open its console (the link works once):\n  \
              {link}\n\
-             \nThree things to try in another terminal:\n  \
+             As an ordinary user, in a private window: {user_link}\n\
+             Three things to try in another terminal:\n  \
              export PACH_CONFIG={config}\n  \
              muster status                       # which cluster is in trouble?\n  \
              muster cluster describe payroll-eu  # what has happened to it?\n  \

@@ -88,6 +88,7 @@ macro_rules! routes {
 static ROUTES: &[Route] = routes! {
     Page "" => overview::page,
     Page "/" => overview::page,
+    Page "/your-clusters" => pages::own_clusters::page,
     Page "/clusters" => clusters::page,
     Page "/clusters.csv" => clusters::export,
     Page "/clusters/report" => availability_report::page,

@@ -104,7 +104,10 @@ async fn forms_change_only_what_the_user_meant() {
         .text(403);
     assert!(page.contains("You need the role clusterAdmin."), "{page}");
     let nobody = create_robot_token(&client, "nobody", 0).await;
-    let page = Visitor::sign_in(&server, &nobody).get("/clusters").text(403);
+    let visitor = Visitor::sign_in(&server, &nobody);
+    assert!(visitor.get("").head.contains("location: /console/your-clusters"));
+    assert!(visitor.get("/your-clusters").text(200).contains("robot:nobody exists only at Muster"));
+    let page = visitor.get("/clusters").text(403);
     assert!(page.contains("You need the role fleetViewer."), "{page}");
 }
 

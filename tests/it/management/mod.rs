@@ -11,6 +11,7 @@ mod enroll;
 mod expiring;
 mod locks;
 mod new_ca;
+mod own_access;
 mod plans;
 mod plans_after_restore;
 mod policies;

@@ -12,6 +12,7 @@ use muster_proto::v1::{
 };
 use prost::Message as _;
 
+use super::own_access::user_token;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::replicas::Replicas;
@@ -19,6 +20,9 @@ use crate::support::replicas::Replicas;
 const CLUSTERS: u32 = 300;
 const PRINCIPALS_PER_REPO: u32 = 4;
 const REPOS_PER_PART: usize = 150;
+const OPEN_PAGES: u32 = 200;
+/// How often the page "Your clusters" loads itself again.
+const PAGE_INTERVAL: Duration = Duration::from_secs(30);
 
 fn parts(bindings: u32) -> Vec<Vec<u8>> {
     let repo = |repo: u32| {
@@ -86,6 +90,16 @@ async fn submit(client: &Client, id: String, parts: &[Vec<u8>]) {
     }
 }
 
+async fn open_pages(client: &Client, tokens: &[String], gap: Duration) {
+    let pages = (0..).zip(tokens).map(async |(number, token)| {
+        tokio::time::sleep(gap * number).await;
+        let mut request = tonic::Request::new(muster_proto::v1::GetOwnAccessRequest {});
+        request.metadata_mut().insert("authn-token", token.parse().unwrap());
+        ManagementClient::new(client.channel.clone()).get_own_access(request).await.unwrap();
+    });
+    futures::future::join_all(pages).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a benchmark"]
 async fn cost_of_the_reports_on_access() {
@@ -103,6 +117,7 @@ async fn cost_of_the_reports_on_access() {
             ManagementClient::new(client.channel.clone()).enroll(request).await.unwrap();
         }
         let parts = parts(bindings);
+        let mut tokens = Vec::new();
         let memory_before = memory_mib(&mut replicas);
         let measure = async |work| beside_heartbeats(replicas.client(0), work).await;
 
@@ -118,6 +133,19 @@ async fn cost_of_the_reports_on_access() {
         };
         let report =
             measure(Box::pin(async { tokio::task::spawn_blocking(print).await.unwrap() })).await;
+
+        crate::support::auth::activate_auth(&client).await;
+
+        for user in 0..OPEN_PAGES {
+            tokens.push(user_token(&client, &format!("first.last{user}@company.example")).await);
+        }
+        let first_page = measure(Box::pin(open_pages(&client, &tokens[..1], Duration::ZERO))).await;
+        let next_page = measure(Box::pin(open_pages(&client, &tokens[..1], Duration::ZERO))).await;
+        let pages =
+            measure(Box::pin(open_pages(&client, &tokens, PAGE_INTERVAL / OPEN_PAGES))).await;
+        eprintln!(
+            "own clusters, first: {first_page}\nnext: {next_page}\n{OPEN_PAGES} open pages: {pages}"
+        );
 
         let log_kib = parts.concat().len() * ids().count() / 1024;
         let memory = memory_mib(&mut replicas).saturating_sub(memory_before);

@@ -16,7 +16,7 @@ use crate::search::Search;
 /// Clusters of each liveness that a summary describes.
 const TROUBLED_MAX: usize = 5;
 
-pub(super) fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liveness {
+pub(crate) fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liveness {
     match liveness {
         Liveness::Down(_) => v1::Liveness::Down,
         Liveness::Up if cluster.last_heartbeat != LogTime::NEVER => v1::Liveness::Up,
@@ -29,7 +29,7 @@ pub(super) fn evaluated_liveness(cluster: &Cluster) -> v1::Liveness {
     liveness_message(cluster, cluster.health.timeline().liveness())
 }
 
-pub(super) fn liveness_since(
+pub(crate) fn liveness_since(
     state: &State,
     cluster: &Cluster,
     liveness: Liveness,

@@ -4,7 +4,7 @@ pub(super) mod attributes;
 mod availability;
 mod cluster;
 mod events;
-mod liveness;
+pub(super) mod liveness;
 mod query;
 mod report;
 pub(crate) mod silences;

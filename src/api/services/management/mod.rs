@@ -22,21 +22,21 @@ use muster_proto::v1::{
     DecideRemovalsResponse, DescribeCaRequest, DescribeCaResponse, DescribeLockRequest,
     DescribeLockResponse, DescribeUserRequest, DescribeUserResponse, EnrollRequest, EnrollResponse,
     ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest, GetAccessResponse,
-    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListAccessRequest, ListAccessResponse,
-    ListDirectoriesRequest, ListDirectoriesResponse, ListEnrollmentTokensRequest,
-    ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse, ListPoliciesRequest,
-    ListPoliciesResponse, ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse,
-    PlanRequest, PlanResponse, PolicyPlan, RefreshAccessRequest, RefreshAccessResponse,
-    ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
-    RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
-    RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
-    management_server,
+    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, GetOwnAccessRequest,
+    GetOwnAccessResponse, ListAccessRequest, ListAccessResponse, ListDirectoriesRequest,
+    ListDirectoriesResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
+    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
+    ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse, PlanRequest,
+    PlanResponse, PolicyPlan, RefreshAccessRequest, RefreshAccessResponse, ReleaseFromLockRequest,
+    ReleaseFromLockResponse, RemovePolicyRequest, RevokeEnrollmentTokenRequest,
+    RevokeEnrollmentTokenResponse, RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest,
+    UnlockUserRequest, UnlockUserResponse, management_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::require_feature;
 use muster_replica::{Call, StateRead};
 use muster_state::level::Feature;
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, rpcs};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
@@ -114,6 +114,18 @@ methods! {
         clusters::license_delivery;
     describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
     list_access(ListAccessRequest) -> ListAccessResponse: review::list;
+
+    // A read about the caller.
+    |service, request, reader| {
+        let (_permit, call) = service.admission.admit(&request)?;
+        let StateRead { state, age } = service.admission.requested_state(&call).await?;
+        let caller = service.admission.authorize(&state, &call)?;
+        let review = rpcs::MANAGEMENT_LIST_ACCESS.access;
+        let may_review = state.check_access(Some(&call.caller), review, service.server.now()).is_ok();
+        let own = service.search(&call, state, move |view| Ok(reader(view, caller.name()))).await?;
+        Ok(response_with_age(GetOwnAccessResponse { may_review, ..own }, age))
+    }
+    get_own_access(GetOwnAccessRequest) -> GetOwnAccessResponse: review::own::describe;
 
     // A read with warnings.
     |service, request, functions| {

@@ -3,7 +3,8 @@
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
-const POLL_MS = 2000;
+// During an outage, hundreds of users may have the page with their own clusters open.
+const POLL_MS = document.querySelector('[data-rare-updates]') ? 30000 : 2000;
 // The title of a hidden tab has the number of critical incidents.
 const HIDDEN_POLL_MS = 30000;
 // An update would end a selection of text.

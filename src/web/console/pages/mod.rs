@@ -19,6 +19,7 @@ pub(super) mod license;
 pub(super) mod management;
 pub(super) mod notifications;
 pub(super) mod overview;
+pub(super) mod own_clusters;
 pub(super) mod own_registration;
 pub(super) mod receiver_form;
 pub(super) mod replicas;

@@ -20,7 +20,7 @@ use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::request_context::RequestContext;
+use crate::console::request_context::{RequestContext, redirect};
 use crate::console::text::{Time, count, number};
 
 const INCIDENTS: u32 = 5;
@@ -46,6 +46,9 @@ struct Overview<'a> {
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    if !context.may(rpcs::FLEET_SUMMARY) && context.may(rpcs::MANAGEMENT_GET_OWN_ACCESS) {
+        return Ok(redirect(super::own_clusters::PATH));
+    }
     let mut summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     subtract_own_registration(
         summary.own_registration.as_ref(),

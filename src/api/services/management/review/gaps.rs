@@ -39,6 +39,13 @@ fn reading<'a>(view: &View<'a>, id: &str) -> Option<&'a AccessReading> {
 }
 
 fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
+    if let Some(gap) = outdated_report(view, id) {
+        return Some(gap);
+    }
+    incomplete_report(&view.state.management().access_reports().get(id)?.last_part())
+}
+
+pub(super) fn outdated_report(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
     let Some(conditions) = view.state.agents().conditions(id, view.now) else {
         return Some((Kind::Unmanaged, "it has no agent".to_owned()));
     };
@@ -58,14 +65,16 @@ fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
     let management = view.state.management();
     let is_answered = management.clusters().get(id)?.access_request == reading.request;
     let report = management.access_reports().get(id);
-    let Some(report) = report.filter(|report| report.digest() == reading.digest && is_answered)
-    else {
+    if !is_answered || report.is_none_or(|report| report.digest() != reading.digest) {
         return Some((Kind::Pending, "its agent has not answered yet".to_owned()));
-    };
+    }
+    None
+}
 
-    let AccessFacts { omission, has_exact_groups, .. } = report.last_part();
+pub(super) fn incomplete_report(facts: &AccessFacts) -> Option<(Kind, String)> {
+    let AccessFacts { omission, has_exact_groups, .. } = facts;
     if !omission.is_empty() {
-        return Some((Kind::Partial, omission));
+        return Some((Kind::Partial, omission.clone()));
     }
     if !has_exact_groups {
         let detail = "the group memberships from its 0.6.0 agent are unreliable: upgrade the agent";

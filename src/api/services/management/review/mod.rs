@@ -2,6 +2,7 @@
 
 mod gaps;
 mod muster;
+pub(super) mod own;
 mod rows;
 
 use muster_log::RefreshAccess;

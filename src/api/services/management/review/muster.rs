@@ -65,16 +65,30 @@ pub(super) struct KnownMembers<'a> {
 
 impl<'a> KnownMembers<'a> {
     pub(super) fn new(view: &View<'a>, filter: &RowFilter) -> KnownMembers<'a> {
+        let accounts = view.search.scan(view.state.identity().sign_ins().accounts.iter());
+        KnownMembers::among(view, accounts, |principal| filter.admits_principal(principal))
+    }
+
+    pub(super) fn of_user(view: &View<'a>, user: &str) -> KnownMembers<'a> {
+        let accounts = view.state.accounts().accounts_named(UserName::without_prefix(user));
+        KnownMembers::among(view, accounts.into_iter(), |principal| principal == user)
+    }
+
+    fn among(
+        view: &View<'a>,
+        accounts: impl Iterator<Item = &'a muster_log::Account>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> KnownMembers<'a> {
         let identity = view.state.identity();
         let locks = view.state.management().locks();
         let mut by_group: BTreeMap<&str, Vec<UserName>> = BTreeMap::new();
 
-        for account in view.search.scan(identity.sign_ins().accounts.iter()) {
+        for account in accounts {
             let Some(address) = current_address(account).filter(|it| !it.is_passed_on) else {
                 continue;
             };
             let user = UserName::of_address(&address.email);
-            if account.is_reported || !filter.admits_principal(user.principal()) {
+            if account.is_reported || !is_wanted(user.principal()) {
                 continue;
             }
 
@@ -87,6 +101,10 @@ impl<'a> KnownMembers<'a> {
             }
         }
         KnownMembers { by_group }
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = String> {
+        self.by_group.keys().map(|name| format!("{GROUP_PREFIX}{name}"))
     }
 
     /// Empty unless `principal` is a group.

@@ -26,6 +26,7 @@ use super::muster::KnownMembers;
 
 const ADMIN: &str = "clusterAdmin";
 
+#[derive(Default)]
 pub(super) struct RowFilter {
     /// Case-folded; empty = all.
     principals: BTreeSet<String>,
@@ -116,7 +117,7 @@ impl<'a> Bound<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
+pub(super) enum Source {
     Policy,
     Person,
     Enrollment,
@@ -125,7 +126,7 @@ enum Source {
 }
 
 impl Source {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Source::Policy => "policy",
             Source::Person => "person",

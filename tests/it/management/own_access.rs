@@ -1,0 +1,52 @@
+//! What a user without any role at Muster sees of the clusters.
+
+use super::administrator::Administrator;
+use crate::support::auth::{ROOT_TOKEN, restore, token_info, use_token};
+use crate::support::client::Client;
+
+pub(super) async fn user_token(client: &Client, email: &str) -> String {
+    let token = format!("token-of-{email}");
+    restore(client, token_info(&format!("user:{email}"), &token, None)).await.unwrap();
+    token
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_users_see_their_own_clusters_and_nothing_of_each_other() {
+    let admin = Administrator::start().await;
+    let (payroll, mut agent) = admin.manage("payroll", 11, "--label team=hidden").await;
+    let (search, _agent) = admin.manage("search", 11, "").await;
+    admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
+    admin.ok("policy create hidden --cluster payroll --group hr --role repoReader --until 2098-06-15 --yes");
+    admin.wait_json("cluster describe payroll", "/management/policies_applied", true);
+    payroll.sign_in("ann@x.example", &["hr"]);
+    payroll.sign_in("cid@x.example", &["hr"]);
+    search.set_roles("default", "user:bob@x.example", &["projectOwner"]);
+    admin.ok("access list --managed --refresh");
+    agent.kill();
+    admin.ok("policy create hidden2 --cluster payroll --user ann@x.example --role debugger --yes");
+    admin.ok("silence create hidden payroll --at 2099-01-31T22:00 --for 1h --reason hidden");
+
+    let client = admin.replicas.client(0);
+    let check = async |user: &str, shown: &[&str], hidden: &[&str]| {
+        use_token(&admin.cli, &user_token(&client, user).await);
+        let text = admin.ok("access show") + &admin.ok("access show -o json");
+        for part in shown.iter().chain(&["plain.example"]) {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+        for part in hidden.iter().chain(&["hidden", "cid@", "pach:root"]) {
+            assert!(!text.contains(part), "{part}: {text}");
+        }
+    };
+    let of_ann = [
+        "repoReader on the cluster, through group:hr, until 2098-06-1",
+        "debugger on the cluster, given to you, not applied yet",
+        "2099-01-31T22:00:00Z to 2099-01-31T23:00:00Z",
+        "pachctl connect",
+    ];
+    check("ann@x.example", &of_ann, &["bob", "search"]).await;
+    check("bob@x.example", &["projectOwner on the project default"], &["ann@", "payroll"]).await;
+    check("new@x.example", &["Tell an administrator"], &["payroll", "search"]).await;
+
+    use_token(&admin.cli, ROOT_TOKEN);
+    assert!(admin.run("access show").out.contains("user:bob@x.example"), "a reviewer's script");
+}
