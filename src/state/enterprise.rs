@@ -52,7 +52,7 @@ impl Enterprise {
     pub fn state(&self, now: LogTime) -> LicenseState {
         match &self.registration {
             None => LicenseState::None,
-            Some(membership) => match &membership.license {
+            Some(registration) => match &registration.license {
                 None => LicenseState::HeartbeatFailed,
                 Some(license) if license::is_expired(license, now) => LicenseState::Expired,
                 Some(_) => LicenseState::Active,
@@ -63,16 +63,16 @@ impl Enterprise {
     /// Applies a newly activated license, unless the last heartbeat failed or the license comes
     /// from another server.
     pub(super) fn update_license(&mut self, license: &Arc<License>) {
-        let Some(membership) = &mut self.registration else {
+        let Some(registration) = &mut self.registration else {
             return;
         };
-        if membership.license.is_some() && !membership.is_remote() {
-            Arc::make_mut(membership).license = Some(Arc::clone(license));
+        if registration.license.is_some() && !registration.is_remote() {
+            Arc::make_mut(registration).license = Some(Arc::clone(license));
         }
     }
 
-    pub(super) fn set(&mut self, membership: LicenseRegistration) {
-        self.registration = Some(Arc::new(membership));
+    pub(super) fn set(&mut self, registration: LicenseRegistration) {
+        self.registration = Some(Arc::new(registration));
     }
 
     pub(super) fn registration_mut(&mut self) -> Option<&mut LicenseRegistration> {

@@ -113,7 +113,7 @@ fn first_broken_of_cache(state: &State) -> Option<&'static str> {
 
 fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
     let mut unknown = state.quarantine().unknown_clusters();
-    if state.quarantine().len() > limits::UNKNOWN_CLUSTERS_MAX
+    if state.quarantine().unknown_count() > limits::UNKNOWN_CLUSTERS_MAX
         || unknown.any(|(_, it)| it.last_heartbeat > state.time())
     {
         return Some("QUARANTINE-1");

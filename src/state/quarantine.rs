@@ -44,36 +44,32 @@ impl Quarantine {
 
     /// Source of the restored state; none without a quarantine.
     pub fn cause(&self) -> Option<RestoreCause> {
-        self.active.as_ref().map(|watch| watch.cause)
+        self.active.as_ref().map(|active| active.cause)
     }
 
     /// What has shown that the volumes went back in time; empty for any other restore.
     pub fn witness(&self) -> &str {
-        self.active.as_ref().map_or("", |watch| &watch.witness)
+        self.active.as_ref().map_or("", |active| &active.witness)
     }
 
     /// Time of the restore; none without a quarantine.
     pub fn since(&self) -> Option<LogTime> {
-        self.active.as_ref().map(|watch| watch.since)
+        self.active.as_ref().map(|active| active.since)
     }
 
     /// The unknown clusters, ordered by ID.
     pub fn unknown_clusters(&self) -> impl Iterator<Item = (&str, &UnknownCluster)> {
-        let strays = self.active.iter().flat_map(|watch| watch.unknown_clusters.iter());
-        strays.map(|(id, cluster)| (id.as_ref(), cluster))
+        let unknown = self.active.iter().flat_map(|active| active.unknown_clusters.iter());
+        unknown.map(|(id, cluster)| (id.as_ref(), cluster))
     }
 
-    pub fn len(&self) -> usize {
-        self.active.as_ref().map_or(0, |watch| watch.unknown_clusters.len())
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    pub fn unknown_count(&self) -> usize {
+        self.active.as_ref().map_or(0, |active| active.unknown_clusters.len())
     }
 
     /// Number of heartbeats of clusters beyond the limit of the list.
     pub fn unlisted_heartbeats(&self) -> u64 {
-        self.active.as_ref().map_or(0, |watch| watch.unlisted_heartbeats)
+        self.active.as_ref().map_or(0, |active| active.unlisted_heartbeats)
     }
 
     pub(super) fn start(&mut self, cause: RestoreCause, since: LogTime) {
@@ -95,18 +91,18 @@ impl Quarantine {
 
     /// Records a heartbeat with an unknown ID or secret. Returns false without a quarantine.
     pub(super) fn record_unknown(&mut self, id: &str, now: LogTime) -> bool {
-        let Some(watch) = &mut self.active else { return false };
-        if let Some(cluster) = watch.unknown_clusters.get_mut(id) {
+        let Some(active) = &mut self.active else { return false };
+        if let Some(cluster) = active.unknown_clusters.get_mut(id) {
             cluster.heartbeats = cluster.heartbeats.saturating_add(1);
             cluster.last_heartbeat = now;
-        } else if watch.unknown_clusters.len() < limits::UNKNOWN_CLUSTERS_MAX
+        } else if active.unknown_clusters.len() < limits::UNKNOWN_CLUSTERS_MAX
             && limits::check_text("id", id, limits::TEXT_BYTES_MAX).is_ok()
         {
-            watch
+            active
                 .unknown_clusters
                 .insert(Arc::from(id), UnknownCluster { heartbeats: 1, last_heartbeat: now });
         } else {
-            watch.unlisted_heartbeats = watch.unlisted_heartbeats.saturating_add(1);
+            active.unlisted_heartbeats = active.unlisted_heartbeats.saturating_add(1);
         }
         true
     }
@@ -114,30 +110,30 @@ impl Quarantine {
     /// Removes a cluster whose heartbeat succeeds: it is registered again, and confirming the
     /// restore does not deactivate it.
     pub(super) fn resolve(&mut self, id: &str) {
-        if let Some(watch) = &mut self.active
-            && watch.unknown_clusters.contains_key(id)
+        if let Some(active) = &mut self.active
+            && active.unknown_clusters.contains_key(id)
         {
-            watch.unknown_clusters.remove(id);
+            active.unknown_clusters.remove(id);
         }
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
-        let head = self.active.as_ref().map(|watch| {
+        let head = self.active.as_ref().map(|active| {
             Kind::Quarantine(QuarantineRecord {
-                cause: watch.cause.into(),
-                since_us: watch.since.as_micros(),
-                untold: watch.unlisted_heartbeats,
-                witness: watch.witness.clone(),
+                cause: active.cause.into(),
+                since_us: active.since.as_micros(),
+                untold: active.unlisted_heartbeats,
+                witness: active.witness.clone(),
             })
         });
-        let strays = self.active.iter().flat_map(|watch| watch.unknown_clusters.iter());
-        let strays = strays.map(|(id, cluster)| StrayRecord {
+        let unknown = self.active.iter().flat_map(|active| active.unknown_clusters.iter());
+        let unknown = unknown.map(|(id, cluster)| StrayRecord {
             id: id.as_ref().to_owned(),
             beats: cluster.heartbeats,
             last_us: cluster.last_heartbeat.as_micros(),
         });
-        let strays = RecordChunks::of(strays).map(|strays| Kind::Strays(StrayRecords { strays }));
-        head.into_iter().chain(strays)
+        let unknown = RecordChunks::of(unknown).map(|strays| Kind::Strays(StrayRecords { strays }));
+        head.into_iter().chain(unknown)
     }
 
     pub(super) fn load(&mut self, record: &QuarantineRecord) {
@@ -154,15 +150,15 @@ impl Quarantine {
         &mut self,
         records: StrayRecords,
     ) -> Result<(), StateLoadError> {
-        let watch = self.active.as_mut().ok_or(StateLoadError::FieldDamaged("quarantine"))?;
+        let active = self.active.as_mut().ok_or(StateLoadError::FieldDamaged("quarantine"))?;
         for record in records.strays {
-            let last = watch.unknown_clusters.get_max().map(|(id, _)| id.as_ref());
+            let last = active.unknown_clusters.get_max().map(|(id, _)| id.as_ref());
             if last.is_some_and(|last| last >= record.id.as_str()) {
                 return Err(StateLoadError::OrderWrong("strays"));
             }
             let cluster =
                 UnknownCluster { heartbeats: record.beats, last_heartbeat: record.last() };
-            watch.unknown_clusters.insert(Arc::from(record.id.as_str()), cluster);
+            active.unknown_clusters.insert(Arc::from(record.id.as_str()), cluster);
         }
         Ok(())
     }

@@ -108,7 +108,7 @@ impl State {
             tokens: count(self.auth.tokens().len()),
             memberships: count(self.auth.groups().size()),
             logins: count(self.auth.logins().len()),
-            strays: count(self.quarantine.len()),
+            strays: count(self.quarantine.unknown_count()),
             audit_records: count(self.audit.len()),
             revocations: count(self.auth.tokens().subject_revocations_len()),
             ended_tokens: count(self.auth.tokens().revocation_list_len()),
@@ -190,7 +190,7 @@ impl State {
         check_count("incidents", summary.incidents, self.incidents().len())?;
         check_count("receivers", summary.receivers, self.receivers.len())?;
         check_count("records of the management", summary.management, self.management.items())?;
-        check_count("strays", summary.strays, self.quarantine.len())?;
+        check_count("strays", summary.strays, self.quarantine.unknown_count())?;
         check_count("audit records", summary.audit_records, self.audit.len())
     }
 

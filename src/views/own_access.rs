@@ -9,11 +9,11 @@ use crate::shell::quote;
 pub const OUTDATED: &str = "Muster has no current and complete list of this cluster's roles.";
 pub const UNREPORTED: &str =
     "Muster does not know the roles in these clusters, so you may have access there too.";
-pub const DELAY: &str =
-    "A role that somebody has changed with pachctl can take an hour to appear here.";
+pub const DELAY: &str = "A cluster learns your groups when you sign in there. That login, and a role \
+    that somebody has changed with pachctl, can take an hour to appear here.";
 
-/// pachd serves only gRPC on these ports. Any other one may be that of its proxy.
-const PACHD_PORTS: [&str; 3] = ["650", "1650", "30650"];
+/// A gRPC address with such a port is that of Pachyderm's proxy. pachd itself serves no pages.
+const WEB_PORTS: [&str; 4] = [":80", ":443", ":8080", ":8443"];
 
 /// For a caller without any cluster.
 pub fn advice_without_roles(access: &GetOwnAccessResponse) -> String {
@@ -41,7 +41,8 @@ pub fn through_text(role: &OwnRole) -> String {
 pub fn state_text(role: &OwnRole) -> &'static str {
     match role.state() {
         OwnRoleState::Active | OwnRoleState::Unspecified => "",
-        OwnRoleState::FromNextLogin => "from your next login",
+        OwnRoleState::FromNextLogin => "once you have signed in there",
+        OwnRoleState::GroupLeft => "you have left this group",
         OwnRoleState::Pending => "not applied yet",
         OwnRoleState::Ended => "has ended",
     }
@@ -60,10 +61,8 @@ pub fn web_link(address: &str) -> Option<String> {
     let (scheme, rest) = address.split_once("://")?;
     let authority = rest.trim_end_matches('/');
     let is_plain = authority.chars().all(|it| it.is_ascii_alphanumeric() || "-.:[]".contains(it));
-    let is_pachd = match authority.rsplit_once(':') {
-        Some((_, port)) => PACHD_PORTS.contains(&port),
-        None => scheme.starts_with("grpc"),
-    };
+    let is_pachd =
+        scheme.starts_with("grpc") && !WEB_PORTS.iter().any(|it| authority.ends_with(it));
     if !is_plain || is_pachd {
         return None;
     }

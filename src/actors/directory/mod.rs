@@ -125,7 +125,7 @@ impl ServerContext {
     }
 }
 
-accept_commands!(DirectoryActor: ChangeScimResource, DecideRemovals);
+accept_commands!(DirectoryActor: ChangeScimResource, DecideRemovals, RecordFindings);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -123,7 +123,7 @@ impl<'a> DirectoryScan<'a> {
         accounts: &[&Account],
         scope: LookupScope,
     ) -> Result<Answers, ConnectorError> {
-        let known: Vec<_> = accounts.iter().copied().map(known_account).collect();
+        let known: Vec<_> = accounts.iter().copied().map(KnownAccount::of).collect();
         let directory_status = self.state.directory_view().directory_status(self.id);
         let mut accounts = accounts.iter();
 
@@ -290,13 +290,4 @@ impl<'a> DirectoryScan<'a> {
 
 fn is_loss_of_groups(finding: &Finding) -> bool {
     ends_access(finding) && matches!(finding.absence(), Absence::None | Absence::NoAllowedGroup)
-}
-
-fn known_account(account: &Account) -> KnownAccount {
-    let own_id = AccountRef::of_row(account).user_id;
-    KnownAccount {
-        other_names: account.other_names.clone(),
-        user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }.to_owned(),
-        email: current_address(account).map(|address| address.email.clone()).unwrap_or_default(),
-    }
 }

@@ -60,6 +60,7 @@ pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), 
 }
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Query {
     /// E-mail address of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
     principal: Option<String>,

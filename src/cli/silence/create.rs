@@ -109,7 +109,7 @@ impl Settings {
         } else {
             request.clusters = self.chosen_ids(server, &name, is_name_a_cluster).await?;
         }
-        self.store(server, SetSilenceRequest { name, ..request }).await
+        Box::pin(self.store(server, SetSilenceRequest { name, ..request })).await
     }
 
     async fn chosen_ids(

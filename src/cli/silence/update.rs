@@ -48,7 +48,7 @@ impl Update {
         if let Some(selector) = &request.selector {
             no_match::warn_of_selector(&server, selector).await;
         }
-        self.settings.store(&server, request).await
+        Box::pin(self.settings.store(&server, request)).await
     }
 
     fn request(&self, stored: Option<&MaintenanceWindow>, now: Timestamp) -> SetSilenceRequest {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use muster_log::{Absence, DirectoryServer};
 use muster_state::LogTime;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::addresses::current_address;
 use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::{Digest, is_same, token_digest};
 use parking_lot::Mutex;
@@ -123,6 +125,20 @@ pub struct KnownAccount {
     pub email: String,
     /// Login names and aliases. Accounts from earlier releases have none.
     pub other_names: Vec<String>,
+}
+
+impl KnownAccount {
+    pub fn of(account: &muster_log::Account) -> KnownAccount {
+        let own_id = AccountRef::of_row(account).user_id;
+        KnownAccount {
+            other_names: account.other_names.clone(),
+            user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }
+                .to_owned(),
+            email: current_address(account)
+                .map(|address| address.email.clone())
+                .unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

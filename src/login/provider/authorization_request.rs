@@ -15,6 +15,7 @@ use super::scopes::Scopes;
 
 /// A valid authorization request. Part of the login cookie, so its field names must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent parameters of a request")]
 pub struct AuthorizationRequest {
     pub client_id: String,
     pub redirect_uri: String,

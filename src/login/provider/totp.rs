@@ -9,11 +9,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use muster_base::secrets::data_key::DataKey;
 use muster_identity::connectors::ConnectorIdentity;
+use muster_identity::connectors::directory::{AccountStatus, KnownAccount, LookupScope};
 use muster_identity::totp::TotpKey;
 use muster_log::{
-    EnrollTotp, Grant, Person, RecordTotpAttempt, RejectionKind, TotpAttempt, TotpEnrollment,
+    EnrollTotp, EntryChange, Grant, Internal, Person, RecordFindings, RecordTotpAttempt,
+    RejectionKind, TotpAttempt, TotpEnrollment,
 };
-use muster_replica::CallError;
+use muster_replica::{Call, CallError};
+use muster_state::auth::user_name::UserName;
+use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::{grant_id_of, user_of};
 use muster_state::level::Feature;
 use muster_state::people::cluster_clients::PACHD_CALLBACK;
@@ -157,7 +161,56 @@ impl Provider {
         if view.state.management().locks().is_locked(&user_of(&grant)) {
             return Err(CallError::Rejected(rejection::new(RejectionKind::UserLocked)).into());
         }
-        PasswordChecked { view, login, grant }.form(None, self.data_key()?)
+        let checked = PasswordChecked { view, login, grant };
+        let Some(change) = self.find_move_of_owner(&checked).await else {
+            return checked.form(None, self.data_key()?);
+        };
+
+        let command = RecordFindings {
+            connector_id: login.connector.clone(),
+            connector_version: view
+                .state
+                .identity()
+                .connectors()
+                .get(&login.connector)
+                .map_or(0, |it| it.version),
+            entry_changes: vec![change],
+            // A round of the leader may be running.
+            has_more: view.state.directory_view().directory_status(&login.connector).expects_more,
+            ..RecordFindings::default()
+        };
+        let call = Call::internal(Internal::AuthServer, browser.deadline);
+        self.0.server.directory.send(call, command.with_asked(view.now)).await?;
+        let view = &self.view_for_codes(browser).await?;
+        PasswordChecked { view, login, grant: checked.grant }.form(None, self.data_key()?)
+    }
+
+    /// If the enrollment at the user's address is that of another account, asks the directory whether
+    /// that account has a new address. Muster would otherwise learn that only at its next login.
+    async fn find_move_of_owner(&self, checked: &PasswordChecked<'_>) -> Option<EntryChange> {
+        let PasswordChecked { view, login, grant } = checked;
+        if !view.state.has(Feature::MovingEnrollments) {
+            return None;
+        }
+        let owner = checked.enrollment()?.accounts.first()?;
+        let owner = view.state.identity().sign_ins().accounts.get(owner, view.now)?;
+        let key = AccountRef::of_row(owner);
+        if key.connector != login.connector || key.user_id == AccountRef::of_grant(grant).user_id {
+            return None;
+        }
+
+        let known = KnownAccount::of(owner);
+        let connector = self.connector(view, login).ok()?;
+        let mut found = connector.look_up(vec![known.clone()], LookupScope::Users).await.ok()?;
+        let (AccountStatus::Present { email, .. }, _) = found.accounts.pop()? else { return None };
+        if UserName::are_same(&email, &known.email) {
+            return None;
+        }
+        Some(EntryChange {
+            user_id: key.user_id.to_owned(),
+            entry_id: owner.entry_id.clone(),
+            address: email,
+        })
     }
 
     /// Checks the code that the user has entered, and signs them in or asks again. Without a code, it only

@@ -29,7 +29,7 @@ impl Ending {
         sender: Sender<'_>,
     ) -> Result<SilencePlan, Rejection> {
         let immediate =
-            |id: &str| Vec::from_iter(of_cluster(id).into_iter().filter(Silence::is_immediate));
+            |id: &str| of_cluster(id).into_iter().filter(Silence::is_immediate).collect::<Vec<_>>();
         let mut plan = SilencePlan::default();
         if self.clusters.is_empty() {
             let find =

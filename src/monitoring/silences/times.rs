@@ -100,13 +100,13 @@ pub fn kept_occurrence(old: &Silence, new: Silence, now: LogTime) -> Silence {
     let (start, end) = occurrence(old, now);
     let end = match duration.cmp(&old_duration) {
         _ if end <= now => return new,
-        Ordering::Equal => end,
+
         // Counted from its start, the running occurrence could end at once.
         Ordering::Less => end.min(start.max(now) + duration),
         Ordering::Greater if start > now => end.max(start + duration),
         // The stored start can be later than the scheduled one.
         Ordering::Greater if new.start() <= now => end.max(new.lasts_until()),
-        Ordering::Greater => end,
+        Ordering::Equal | Ordering::Greater => end,
     };
     new.between(start, end, now)
 }

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
-use muster_config::{IdentityEnvironment, InvalidConnector};
+use muster_config::{ConnectorFault, IdentityEnvironment, InvalidConnector};
+use muster_identity::client_settings;
 use muster_identity::connectors::{ConnectorOptions, UNKNOWN_KEY};
 use muster_identity::secrets::decrypt_connector_config;
-use muster_identity::validation::CheckedConnector;
-use muster_identity::{client_settings, validation};
+use muster_identity::validation::{self, CheckedConnector};
 use muster_log::{
     BootstrapIdentity, ClientSettings, ConnectorRecords, CreateClient, OidcClient, Rejection,
 };
-use muster_pachyderm::identity_v2;
-use muster_pachyderm::identity_v2::IdpConnector;
+use muster_pachyderm::identity_v2::{self, IdpConnector};
 use muster_state::identity::{IdentityState, clients, connectors};
 use muster_state::limits;
 
@@ -65,7 +64,17 @@ impl IdentityPlan {
             let checked = match check_connector(input, context) {
                 Ok(checked) => checked,
                 Err(error) => {
-                    self.errors.push(SetupError::invalid_entry("connector", id, &error));
+                    let mut error = SetupError::invalid_entry("connector", id, &error);
+                    if let Err(InvalidConnector {
+                        fault: ConnectorFault::MisplacedRestriction(_),
+                        ..
+                    }) = input
+                    {
+                        error.summary.push_str(
+                            ". A key beside config is not in force: indent it below config",
+                        );
+                    }
+                    self.errors.push(error);
                     continue;
                 }
             };
@@ -204,7 +213,7 @@ mod tests {
                 Ok(connector_with("bad", "weird")),
                 Err(InvalidConnector {
                     id: "worse".into(),
-                    fault: muster_config::ConnectorFault::Field("config".into()),
+                    fault: ConnectorFault::Field("config".into()),
                 }),
                 Ok(connector_with(&"x".repeat(limits::TEXT_BYTES_MAX + 1), "mockPassword")),
                 Ok(IdpConnector { name: "last".into(), ..connector_with("good", "mockPassword") }),

@@ -1,8 +1,11 @@
-//! Aggregation of rejected calls. The first call of each kind is recorded immediately; further ones
-//! are counted until the window ends. So unauthenticated callers cause at most
-//! [`limits::AUDIT_ANONYMOUS_KINDS_MAX`] records, as many counts and one more in each
-//! [`limits::AUDIT_WINDOW`]. Authenticated principals have separate limits, for each and
-//! for all together.
+//! Counts rejected calls, so that a flood of them cannot fill the audit log.
+//!
+//! Calls are of one *kind* if they have the same principal, host, method, refusal and resource. The first
+//! call of a kind is recorded at once. The further ones become one record when the *window* ends,
+//! after [`limits::AUDIT_WINDOW`].
+//!
+//! A window has room for a limited number of kinds: for all unauthenticated callers, for each principal,
+//! and for all principals together. Calls beyond that are counted under an *overflow* key.
 
 use imbl::OrdMap;
 use muster_log::{AuditClass, AuditRecord, AuditTally};
@@ -81,11 +84,10 @@ impl AggregationKey {
 
     /// The kind for all other calls of a principal.
     fn overflow(principal: &str) -> AggregationKey {
-        let others = || OVERFLOW.to_owned();
         AggregationKey {
             principal: principal.to_owned(),
-            rpc: others(),
-            refusal: others(),
+            rpc: OVERFLOW.to_owned(),
+            refusal: OVERFLOW.to_owned(),
             ..AggregationKey::default()
         }
     }
@@ -116,35 +118,35 @@ impl AggregationWindow {
         let key = AggregationKey { resource: event.resource.clone(), ..AggregationKey::of(&event) };
         let free = self.free_slots(&event.principal);
         if let Some(key) = key.select(free, |key| self.counts.contains_key(key)) {
-            if let Some(tally) = self.counts.get_mut(&key) {
-                tally.add(event);
+            if let Some(calls) = self.counts.get_mut(&key) {
+                calls.add(event);
                 return None;
             }
             self.counts.insert(key, CallCount::default());
             return Some(event);
         }
-        let mut others = AggregationKey::overflow(&event.principal);
-        if !free.overflow && !self.counts.contains_key(&others) {
-            others = AggregationKey::overflow(OVERFLOW);
+        let mut key = AggregationKey::overflow(&event.principal);
+        if !free.overflow && !self.counts.contains_key(&key) {
+            key = AggregationKey::overflow(OVERFLOW);
         }
-        let others = self.counts.entry(others).or_default();
-        others.count = others.count.saturating_add(event.count);
+        let calls = self.counts.entry(key).or_default();
+        calls.count = calls.count.saturating_add(event.count);
         None
     }
 
     fn free_slots(&self, principal: &str) -> FreeSlots {
         let own = self.count_kinds(principal);
         if principal == ANONYMOUS {
-            let methods = own < limits::AUDIT_ANONYMOUS_KINDS_MAX;
-            return FreeSlots { with_resource: false, without_resource: methods, overflow: false };
+            let has_room = own < limits::AUDIT_ANONYMOUS_KINDS_MAX;
+            return FreeSlots { with_resource: false, without_resource: has_room, overflow: false };
         }
         let authenticated =
             self.counts.len() - self.count_kinds(ANONYMOUS) - self.count_kinds(OVERFLOW);
-        let others = authenticated < limits::AUDIT_AUTHENTICATED_KINDS_MAX;
+        let has_room = authenticated < limits::AUDIT_AUTHENTICATED_KINDS_MAX;
         FreeSlots {
-            with_resource: others && own < limits::AUDIT_PRINCIPAL_KINDS_MAX / 2,
-            without_resource: others && own < limits::AUDIT_PRINCIPAL_KINDS_MAX,
-            overflow: others,
+            with_resource: has_room && own < limits::AUDIT_PRINCIPAL_KINDS_MAX / 2,
+            without_resource: has_room && own < limits::AUDIT_PRINCIPAL_KINDS_MAX,
+            overflow: has_room,
         }
     }
 
@@ -160,17 +162,17 @@ impl AggregationWindow {
     /// Returns the counts as records and starts a new window.
     pub(super) fn close(&mut self) -> Vec<AuditRecord> {
         let closed = std::mem::take(self);
-        let counted = closed.counts.into_iter().filter(|(_, tally)| tally.count > 0);
+        let counted = closed.counts.into_iter().filter(|(_, calls)| calls.count > 0);
         counted
-            .map(|(key, tally)| AuditRecord {
+            .map(|(key, calls)| AuditRecord {
                 principal: key.principal,
-                peer: tally.peer,
+                peer: calls.peer,
                 rpc: key.rpc,
-                resource: tally.resource,
+                resource: calls.resource,
                 refusal: key.refusal,
-                request_id: tally.request_id,
-                class: tally.class.into(),
-                count: tally.count,
+                request_id: calls.request_id,
+                class: calls.class.into(),
+                count: calls.count,
                 ..AuditRecord::default()
             })
             .collect()
@@ -184,23 +186,23 @@ impl AggregationWindow {
     }
 
     pub(super) fn records(&self) -> Vec<AuditTally> {
-        let record = |(key, tally): (&AggregationKey, &CallCount)| AuditTally {
+        let record = |(key, calls): (&AggregationKey, &CallCount)| AuditTally {
             principal: key.principal.clone(),
             host: key.host.clone(),
             rpc: key.rpc.clone(),
             refusal: key.refusal.clone(),
-            count: tally.count,
-            peer: tally.peer.clone(),
-            resource: tally.resource.clone(),
-            request_id: tally.request_id.clone(),
+            count: calls.count,
+            peer: calls.peer.clone(),
+            resource: calls.resource.clone(),
+            request_id: calls.request_id.clone(),
             about: key.resource.clone(),
-            class: tally.class.into(),
+            class: calls.class.into(),
         };
         self.counts.iter().map(record).collect()
     }
 
-    pub(super) fn load(started: LogTime, tallies: Vec<AuditTally>) -> AggregationWindow {
-        let loaded = tallies.into_iter().map(|it| {
+    pub(super) fn load(started: LogTime, records: Vec<AuditTally>) -> AggregationWindow {
+        let loaded = records.into_iter().map(|it| {
             let class = it.class();
             let key = AggregationKey {
                 principal: it.principal,
@@ -209,14 +211,14 @@ impl AggregationWindow {
                 refusal: it.refusal,
                 resource: it.about,
             };
-            let tally = CallCount {
+            let calls = CallCount {
                 count: it.count,
                 peer: it.peer,
                 resource: it.resource,
                 request_id: it.request_id,
                 class,
             };
-            (key, tally)
+            (key, calls)
         });
         AggregationWindow { started, counts: loaded.collect() }
     }

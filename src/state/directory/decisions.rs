@@ -18,7 +18,7 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::texts::sanitized;
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 const VERSION_BYTES: usize = 6;
 
@@ -156,34 +156,43 @@ impl ReplicatedCommand for ReviewDirectory {
         let now = state.time;
         let status = &mut state.directories.of_mut(&self.connector_id).status;
         let has_stopped = status.is_followed && !self.is_followed;
-        let earlier = std::mem::take(&mut status.holds);
-        for reason in &self.held {
-            let known = earlier.iter().find(|hold| hold.reason.as_ref() == Some(reason));
-            let since = known.map_or(now, Hold::since);
-            status
-                .holds
-                .push(Hold { reason: Some(reason.clone()), ..Hold::default() }.with_since(since));
-        }
+        replace_holds(status, self, now);
         status.is_followed = self.is_followed;
         status.reviewed_version = self.connector_version;
 
         // A connector changes through the API or through the replicas' settings. Both end up here.
         if has_stopped {
-            let author = connector_principal(&self.connector_id);
-            let resource = format!(
-                "{}: version {} has neither followDirectory nor scimToken, so leavers keep their access",
-                author.name(),
-                self.connector_version
-            );
-            let record = AuditRecord {
-                principal: author.name().to_owned(),
-                rpc: "StopFollowingDirectory".to_owned(),
-                resource: sanitized(&resource, limits::AUDIT_RESOURCE_BYTES_MAX),
-                count: 1,
-                ..AuditRecord::default()
-            };
-            state.audit.record_success(state.entry(), record, RecordPolicy::Always);
+            audit_stopped_following(state, self);
         }
         Ok(DONE)
     }
+}
+
+/// A reason that was held before keeps its time.
+fn replace_holds(status: &mut muster_log::DirectoryStatus, review: &ReviewDirectory, now: LogTime) {
+    let earlier = std::mem::take(&mut status.holds);
+    for reason in &review.held {
+        let known = earlier.iter().find(|hold| hold.reason.as_ref() == Some(reason));
+        let since = known.map_or(now, Hold::since);
+        status
+            .holds
+            .push(Hold { reason: Some(reason.clone()), ..Hold::default() }.with_since(since));
+    }
+}
+
+fn audit_stopped_following(state: &mut State, review: &ReviewDirectory) {
+    let author = connector_principal(&review.connector_id);
+    let resource = format!(
+        "{}: version {} has neither followDirectory nor scimToken, so leavers keep their access",
+        author.name(),
+        review.connector_version
+    );
+    let record = AuditRecord {
+        principal: author.name().to_owned(),
+        rpc: "StopFollowingDirectory".to_owned(),
+        resource: sanitized(&resource, limits::AUDIT_RESOURCE_BYTES_MAX),
+        count: 1,
+        ..AuditRecord::default()
+    };
+    state.audit.record_success(state.entry(), record, RecordPolicy::Always);
 }

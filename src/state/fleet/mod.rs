@@ -4,6 +4,7 @@ pub mod attribute_changes;
 pub mod attributes;
 mod cluster;
 mod deleted;
+mod deleted_attributes;
 pub mod health;
 pub(crate) mod secrets;
 pub mod silence;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_log::{Protection, Rejection, RejectionKind};
 
-use self::deleted::DeletedAttributes;
+use self::deleted_attributes::DeletedAttributes;
 use self::health::changes::ChangeLog;
 use self::health::counts::{ClusterCounts, CountedBy};
 use self::health::transitions::Transitions;

@@ -72,7 +72,7 @@ impl<'a> Checks<'a> {
 
     pub(super) fn outcome(&self, kind: Kind) -> ConditionOutcome {
         let check = match kind {
-            // `State::conditions` judges the agent by the age of its report.
+            // `Agents::conditions` judges the agent by the age of its report.
             Kind::Unspecified | Kind::Agent => Ok(()),
             Kind::Pachd => self.pachd(),
             Kind::Auth => self.auth(),

@@ -1,6 +1,6 @@
 //! Stores what an agent reports about its cluster.
 //!
-//! Each call of an agent carries a report. [`State::sync_record`] decides whether the call needs a
+//! Each call of an agent carries a report. [`Agents::sync_record`] decides whether the call needs a
 //! log entry, and `RecordSyncs` applies that entry. An unchanged report is only *renewed*, which
 //! shows that the agent still runs. The
 //! cluster's `Protection` holds the time

@@ -77,7 +77,7 @@ impl<'a> Agents<'a> {
 
     /// What is new for the agent of a cluster, or none if the cluster is unknown. Nothing is new if
     /// the response repeats the `received` revisions. The caller fills in `group`, see
-    /// [`State::group_for_agents`].
+    /// [`Agents::group_for_agents`].
     pub fn sync_response(
         self,
         id: &str,

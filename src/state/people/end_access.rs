@@ -1,5 +1,5 @@
 //! Ends the access of a user. Locks, revocations, logouts, displaced sessions and deleted connectors
-//! all call [`State::end_access`]. The table in `docs/guides/remove-access.md` shows the result.
+//! all call [`PeopleHandler::end_access`]. The table in `docs/guides/remove-access.md` shows the result.
 //!
 //! A user's *names* are their principals, such as `user:ann@example.com`. A *family* is the record
 //! of the refresh tokens of one grant.
@@ -30,7 +30,7 @@ pub(crate) enum Scope<'a> {
     DirectoryLock(&'a User),
 }
 
-/// Each kind of thing that gives a user access. [`State::end_access`] has a case for each kind.
+/// Each kind of thing that gives a user access. [`PeopleHandler::end_access`] has a case for each kind.
 #[derive(Clone, Copy)]
 enum Credential {
     BrowserSession,
@@ -56,7 +56,7 @@ const CREDENTIALS: [Credential; 7] = [
     Credential::EnrollmentToken,
 ];
 
-/// What [`State::end_access`] has ended.
+/// What [`PeopleHandler::end_access`] has ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ended {
     pub(crate) sessions: u64,

@@ -50,14 +50,16 @@ fn receive_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
 /// After a restore, the credentials may be newer than the state, so the sender must only retry.
 fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     let now = state.time;
-    let listed_before = state.quarantine.len();
+    let listed_before = state.quarantine.unknown_count();
     if !state.quarantine.record_unknown(&heartbeat.id, now) {
         state.monitor().record_rejected_secret(heartbeat, now);
         return BeatOutcome::IdOrSecretInvalid;
     }
 
     // The sender is not authenticated, so the ID can be any text.
-    if state.quarantine.len() > listed_before && check_visible("id", &heartbeat.id).is_ok() {
+    if state.quarantine.unknown_count() > listed_before
+        && check_visible("id", &heartbeat.id).is_ok()
+    {
         state.events.record(
             state.entry(),
             FleetEvent {

@@ -98,12 +98,12 @@ fn unknown_clusters_are_limited_and_survive_a_snapshot() {
     for n in 0..=limits::UNKNOWN_CLUSTERS_MAX {
         replica.apply(&command(&format!("heartbeat c{n}/s")));
     }
-    assert_eq!(replica.state.quarantine().len(), limits::UNKNOWN_CLUSTERS_MAX);
+    assert_eq!(replica.state.quarantine().unknown_count(), limits::UNKNOWN_CLUSTERS_MAX);
     assert_eq!(replica.state.quarantine().unlisted_heartbeats(), 3);
     let loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
     replica.run_line("confirm-restore");
-    assert_eq!(replica.state.quarantine().len(), 0);
+    assert_eq!(replica.state.quarantine().unknown_count(), 0);
 }
 
 #[test]

@@ -80,11 +80,18 @@ pub(super) struct Company {
 }
 
 impl Company {
-    pub(super) async fn start(issuer: &str) -> Result<Company, Failure> {
-        let server = LocalServer::start(respond).await.map_err(|error| {
-            Failure::new("cannot start the stand-in for an identity provider").caused_by(&error)
-        })?;
+    pub(super) async fn start(issuer: &str, callback: String) -> Result<Company, Failure> {
+        let server = LocalServer::start(move |request| respond(request, &callback)).await.map_err(
+            |error| {
+                Failure::new("cannot start the stand-in for an identity provider").caused_by(&error)
+            },
+        )?;
         Ok(Company { server, issuer: issuer.to_owned(), scim_token: entropy::url_secret() })
+    }
+
+    /// Signs a browser in to the console as a user who has no role at Muster.
+    pub(super) fn user_link(&self) -> String {
+        format!("{}/joan", self.server.url)
     }
 
     pub(super) fn connector(&self) -> IdpConnector {
@@ -161,16 +168,26 @@ impl Company {
 }
 
 /// The name of a user also serves as the code and as the access token.
-fn respond(request: &Request) -> Response {
+fn respond(request: &Request, callback: &str) -> Response {
     let response = match request.url.path() {
         "/authorize" => authorize(request),
         "/token" => Employee::named(&parameter(&request.body, "code")).map(|employee| {
             Response::Json(json!({"access_token": employee.name(), "token_type": "Bearer"}))
         }),
         "/user" => user_info(request),
+        "/joan" => open_console(Employee::Joan, callback),
         _ => None,
     };
     response.unwrap_or_else(|| Response::BadRequest(json!({"error": "invalid_grant"})))
+}
+
+/// The console has the origin of Muster's `callback`.
+fn open_console(employee: Employee, callback: &str) -> Option<Response> {
+    let console = Url::parse(callback).ok()?.join("/console/sign-in/provider").ok()?;
+    Some(Response::RedirectWithCookie(
+        console,
+        format!("{SESSION_COOKIE}={}; max-age=60", employee.name()),
+    ))
 }
 
 fn authorize(request: &Request) -> Option<Response> {

@@ -27,6 +27,7 @@ pub(super) enum Response {
     Json(Value),
     BadRequest(Value),
     Redirect(Url),
+    RedirectWithCookie(Url, String),
 }
 
 /// Serves until it is dropped.
@@ -86,6 +87,9 @@ async fn write(stream: &mut TcpStream, response: Response) -> io::Result<()> {
         Response::Json(value) => ("200 OK", json, value.to_string()),
         Response::BadRequest(value) => ("400 Bad Request", json, value.to_string()),
         Response::Redirect(url) => ("303 See Other", format!("location: {url}"), String::new()),
+        Response::RedirectWithCookie(url, cookie) => {
+            ("303 See Other", format!("location: {url}\r\nset-cookie: {cookie}"), String::new())
+        }
     };
 
     let length = body.len();

@@ -33,7 +33,7 @@ const LEAVER: Employee = Employee::Ada;
 
 /// The provider, the clusters and their agents run until this value is dropped.
 pub(super) struct ManagementDemo {
-    company: Company,
+    pub(super) company: Company,
     /// The clusters of the story.
     clusters: Vec<ManagedCluster>,
     other_clusters: Vec<ManagedCluster>,
@@ -87,7 +87,7 @@ impl ManagementDemo {
         let folder = tempfile::Builder::new().prefix("enrollment-").tempdir_in(&absolute);
         let folder = folder.map_err(cannot)?;
         Ok(ManagementDemo {
-            company: Company::start(&replicas.issuer()).await?,
+            company: Company::start(&replicas.issuer(), replicas.redirect_uri()).await?,
             clusters: Vec::new(),
             other_clusters: Vec::new(),
             config: write_config(folder.path(), replicas).map_err(cannot)?,

@@ -155,10 +155,12 @@ impl Demo {
         let licenses = replicas.licenses();
         example_fleet::delete_clusters(licenses.clone(), example_fleet::is_obsolete).await?;
         let _inbox = example_fleet::add_receiver(replicas).await?;
-        let instructions = self.instructions(folder, replicas, verbosity).await?;
+
         let clients = Clients::of(replicas);
         let mut management = ManagementDemo::new(replicas, folder).await?;
 
+        let user_link = management.company.user_link();
+        let instructions = self.instructions(folder, replicas, &user_link, verbosity).await?;
         // The rest of the demo is still worth a look after a step has failed.
         let report = |failure: Failure| output::write_stderr_line(&failure.summary());
 
@@ -204,12 +206,11 @@ impl Demo {
         &self,
         folder: &Path,
         replicas: &Replicas,
+        user_link: &str,
         verbosity: Verbosity,
     ) -> Result<String, Failure> {
         let link = console_link(replicas).await?;
-        let user_link = replicas
-            .redirect_uri()
-            .replace("/authorization-code/callback", "/console/sign-in/provider");
+
         let config =
             write_config(folder, replicas).map_err(|error| storage_failure(folder, &error))?;
         let config = shell::quote(&config.to_string_lossy());

@@ -30,7 +30,8 @@ const IDENTITY: &[Rpc] = &[
 ];
 const USERS: &[Rpc] = &[rpcs::MANAGEMENT_LIST_USERS];
 const REVIEW: &[Rpc] = &[rpcs::MANAGEMENT_LIST_ACCESS];
-const ROLES: &[Rpc] = &[rpcs::AUTH_GET_ROLE_BINDING];
+/// As in Pachyderm, every user may read the roles. Only operators have a use for them.
+const ROLES: &[Rpc] = &[rpcs::FLEET_SUMMARY, rpcs::MANAGEMENT_LIST_ACCESS];
 const AUDIT: &[Rpc] = &[rpcs::AUDIT_LIST];
 const REPLICAS: &[Rpc] = &[rpcs::REPLICA_GROUP];
 const CHECKLIST: &[Rpc] = &[rpcs::REPLICA_DOCTOR];

@@ -42,7 +42,7 @@ pub(super) fn set_failure_tolerance(voters: Option<usize>) {
 fn update_license_gauges(state: &State) {
     let quarantine = state.quarantine();
     gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
-    let unknown = u64::try_from(quarantine.len()).unwrap_or(u64::MAX);
+    let unknown = u64::try_from(quarantine.unknown_count()).unwrap_or(u64::MAX);
     gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
 
     let license = state.licensing().record();

@@ -1,5 +1,6 @@
 //! A request that is sent again with its ID gets its first result.
 
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_state::rpcs::{AuditPolicy, RPCS};
 use serde_json::Value;
 
@@ -101,9 +102,9 @@ async fn a_repeated_request_gets_its_first_result() {
     server.replicas.client(0).wait_newest_level().await;
     activate_auth(&server.replicas.client(0)).await;
 
-    let ago = |minutes| {
-        let time = std::time::SystemTime::now() - std::time::Duration::from_mins(minutes);
-        prost_types::Timestamp::from(time).to_string()
+    let ago = |minutes: i64| {
+        let now = muster_base::runtime::clock::to_message(SystemClock.now());
+        prost_types::Timestamp { seconds: now.seconds - 60 * minutes, nanos: 0 }.to_string()
     };
     let authorization = format!("authorization: Bearer {ROOT_TOKEN}");
     let mut previous = Value::Null;

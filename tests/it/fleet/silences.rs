@@ -209,10 +209,10 @@ async fn random_commands_agree_with_a_plain_list_of_silences() {
                 .submit(&format!("/maintenance/end?name={name}"), ""),
             (0, ["update", name, "--for", "+2h"]) if is_running(name) => {
                 Visitor::sign_in(&server, &operator.token)
-                    .submit(&format!("/maintenance/extend?name={name}"), "seconds=7200")
+                    .submit(&format!("/maintenance/extend?name={name}"), "seconds=7200");
             }
             (1, ["end", name]) => {
-                operator.call_twice(&server, step, "EndSilence", &json!({"name": name}))
+                operator.call_twice(&server, step, "EndSilence", &json!({"name": name}));
             }
             (1, ["update", name, "--for", "+2h"]) => {
                 let request = json!({"name": name, "update": true, "extension": "7200s"});

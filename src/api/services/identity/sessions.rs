@@ -124,7 +124,11 @@ fn session_message(session: &log::BrowserSession) -> BrowserSession {
 fn enrollment_owner(state: &State, enrollment: &log::TotpEnrollment) -> String {
     let table = &state.identity().sign_ins().accounts;
     let accounts = enrollment.accounts.iter().filter_map(|id| table.get(id, state.time()));
-    let names: Vec<_> = accounts.map(|account| AccountRef::of_row(account).name()).collect();
+    let names: Vec<_> = accounts
+        .flat_map(|account| {
+            [AccountRef::of_row(account).name()].into_iter().chain(account.other_names.clone())
+        })
+        .collect();
     let address = state.accounts().enrolled_address(enrollment);
     if names.is_empty() { address.to_owned() } else { format!("{address} ({})", names.join(", ")) }
 }

@@ -2,7 +2,7 @@
 
 use muster_log::HealthStatus;
 
-/// The state of a cluster, ordered by severity.
+/// The state of a cluster. Rules compare states by how many heartbeats are missing, so `Pending` is the least.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
     /// Registered, and never sent a heartbeat.
@@ -21,7 +21,8 @@ pub enum Status {
 }
 
 impl Status {
-    /// The most severe one first.
+    /// The order in which people read the states: those that need attention first. Unlike in
+    /// comparisons, `Pending` is worse than `Healthy` here.
     pub const ALL: [Status; 6] = [
         Status::Lost,
         Status::Missing,

@@ -6,7 +6,7 @@ use muster_proto::v1::{GetOwnAccessRequest, GetOwnAccessResponse, Liveness};
 use muster_views::own_access;
 
 use crate::console::Outcome;
-use crate::console::command::muster;
+use crate::console::command::Command;
 use crate::console::frame::Frame;
 use crate::console::request_context::{RequestContext, redirect};
 use crate::console::text::{Badge, Time};
@@ -29,6 +29,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let mut access = api.get_own_access(GetOwnAccessRequest {}).await?.into_inner();
     access.clusters.sort_by_key(|cluster| cluster.liveness() == Liveness::Up);
 
-    let frame = context.frame("Your clusters", muster("access show --mine"));
+    // These users have pachctl, whose active context would send a muster command to a cluster.
+    let frame = context.frame("Your clusters", Command::default());
     Ok(context.show(&OwnClusters { frame, access }))
 }

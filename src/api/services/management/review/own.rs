@@ -36,6 +36,8 @@ struct User<'a> {
     known: KnownMembers<'a>,
     /// Those of the next login.
     groups: Vec<String>,
+    /// Without an account, Muster does not know all groups.
+    has_account: bool,
 }
 
 pub(in crate::services::management) fn describe(
@@ -58,7 +60,9 @@ pub(in crate::services::management) fn describe(
         // With another provider, only the login to Muster shows the groups.
         groups.extend(view.state.auth().groups().of(principal).map(ToString::to_string));
     }
-    let user = User { view, principal, known, groups };
+    let has_account =
+        !view.state.accounts().accounts_named(UserName::without_prefix(principal)).is_empty();
+    let user = User { view, principal, known, groups, has_account };
 
     let mut bytes = 0;
     for (id, cluster) in view.members().filter(|(_, cluster)| !cluster.enterprise_server) {
@@ -125,8 +129,12 @@ impl User<'_> {
             .ends_at
             .zip(self.view.now.to_proto())
             .is_some_and(|(end, now)| end.seconds <= now.seconds);
+        let has_left =
+            self.has_account && !row.through.is_empty() && !self.groups.contains(&row.through);
         let state = if has_lost_policy || has_expired {
             OwnRoleState::Ended
+        } else if has_left {
+            OwnRoleState::GroupLeft
         } else if row.from_next_login {
             OwnRoleState::FromNextLogin
         } else {
