@@ -1,5 +1,9 @@
 //! Sets a state's time back. Within a group log time is monotonic; this is for restoring a state
 //! whose time a wrong clock has moved far ahead.
+//!
+//! The state is written to snapshot records, the times in each record are corrected, and the
+//! records are loaded again. Most times are either that of a *past* event, which must not be later
+//! than the new time, or an *expiry*, which keeps its remaining time.
 
 use muster_log::record::Kind;
 use muster_log::{
@@ -188,6 +192,7 @@ impl ClockReset {
         }
     }
 
+    /// Corrects all times in one record.
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
             Some(Kind::RestartLease(lease)) => lease.set_granted(LogTime::NEVER),

@@ -19,8 +19,8 @@ pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});
 pub(super) trait ReplicatedCommand {
     /// Who may send it. RPCs that send it have the same rule.
     const ACCESS: AccessRule;
-    /// Whether it can permanently grow the state. When the disk fills up, these commands are rejected
-    /// first, so that heartbeats, deletions and revocations are accepted longer.
+    /// Whether it can permanently grow the state. When the disk fills up, these commands are
+    /// rejected first, so that heartbeats, deletions and revocations are accepted longer.
     const GROWS_STATE: bool = true;
     /// Whether callers need a role. Without one, they could displace the audit records of others by
     /// repetition, so further executions in a short time are aggregated.
@@ -37,6 +37,8 @@ pub(super) trait ReplicatedCommand {
     /// before the execution.
     fn audited_resource(&self, state: &State) -> Option<String>;
 
+    /// Whether the command logs a job in. The audit log records more of these before it aggregates
+    /// them.
     fn is_login_of_job(&self) -> bool {
         false
     }
@@ -100,6 +102,7 @@ fn audited<C: ReplicatedCommand>(
     Some(AuditedCommand { name, resource, user: command.audited_user(state) })
 }
 
+/// Appends what the command changes to its audited resource.
 fn with_change(resource: String, command: &impl ReplicatedCommand, state: &State) -> String {
     if !state.has(Feature::AttributedAudit) {
         return resource;
@@ -107,11 +110,12 @@ fn with_change(resource: String, command: &impl ReplicatedCommand, state: &State
     let Some(change) = command.audited_change(state) else { return resource };
 
     // A long resource must not cut off the change.
-    let room = limits::AUDIT_RESOURCE_BYTES_MAX - 2;
+    let room = limits::AUDIT_RESOURCE_BYTES_MAX - ": ".len();
     let resource_max = room.saturating_sub(change.len()).max(room / 2);
     format!("{}: {change}", sanitized(&resource, resource_max))
 }
 
+/// Decides whether an executed command gets its own audit record, or may only be counted.
 fn policy<C: ReplicatedCommand>(
     command: &C,
     before: &State,

@@ -1,4 +1,7 @@
 //! The events of the fleet: its history.
+//!
+//! Each event has a *sequence* number, counted from 1, and a *subject*, such as the ID of a
+//! cluster. Old events are deleted by age and by number, so the stored numbers can have gaps.
 
 use std::sync::Arc;
 
@@ -206,9 +209,10 @@ pub fn kind_name(kind: FleetEventKind) -> String {
         .collect()
 }
 
-/// The ID of an event: a ULID of its time and number. So IDs increase, and stay unique after an older
-/// state was restored.
+/// The ID of an event: a ULID of its time and number. So IDs increase, and stay unique after an
+/// older state was restored.
 pub fn event_id(event: &FleetEvent) -> String {
+    // A ULID has the milliseconds above its 80 low bits, and is written as 26 digits of 5 bits.
     let value = (u128::from(event.time().as_micros() / 1000) << 80) | u128::from(event.sequence);
     let digits = (0..26).rev().map(|digit| (value >> (digit * 5)) & 31);
     let letters = digits.filter_map(|digit| ULID_DIGITS.get(usize::try_from(digit).ok()?).copied());

@@ -1,4 +1,7 @@
 //! Invariants of the state. A replica that finds a broken one stops.
+//!
+//! Each invariant has a name such as `FLEET-1`, and is described above its check. The checks of
+//! `MANAGEMENT-1` to `MANAGEMENT-3` are in `management/records.rs`.
 
 use crate::audit::AuditLog;
 use crate::auth::bindings::Resource;
@@ -7,41 +10,6 @@ use crate::identity::{IdentityState, clients, connectors};
 use crate::{State, limits};
 
 /// The name of the first broken invariant, or none.
-///
-/// - `FLEET-1`: cluster IDs have 1 to 4096 bytes without control characters; addresses are not
-///   empty.
-/// - `FLEET-2`: the number of clusters is within its limit.
-/// - `FLEET-3`: no time is in the future, and no heartbeat is older than its cluster's
-///   registration.
-/// - `FLEET-4`: the numbers of clusters by state agree with the clusters; events are within
-///   their limit.
-/// - `INCIDENT-1`: incidents begin with their opening and end with their resolution, a subject has
-///   one open incident of a kind at most, and only existing receivers wait for updates.
-/// - `LICENSE-1`: a license has an expiry and an activation code, either plaintext or encrypted.
-/// - `ENTERPRISE-1`: the server's own registration has an ID.
-/// - `ANSWERS-1`: the indexes of the idempotency cache agree, and its size is within its limit.
-/// - `ANSWERS-2`: cached responses are ordered by time.
-/// - `QUARANTINE-1`: the number of unknown clusters is within its limit, and no heartbeat is in the
-///   future.
-/// - `AUTH-1`: while auth is on, root has the role clusterAdmin on the cluster.
-/// - `AUTH-2`: while auth is off, there are no tokens, revoked tokens or groups.
-/// - `AUTH-3`: the indexes of tokens agree, and so do the indexes of groups.
-/// - `AUTH-4`: each subject revocation has tokens that are not deleted yet; their number is within
-///   its limit.
-/// - `AUTH-5`: no token in the revocation list is stored as a token; the list is within its limit.
-/// - `IDENTITY-1`: connectors and clients are complete and within their limits.
-/// - `IDENTITY-2`: the numbers of connectors and clients are within their limits.
-/// - `IDENTITY-3`: the indexes of codes, refresh tokens and revoked grants agree, their numbers are
-///   within their limits, and signing keys have unique IDs.
-/// - `NOTIFY-1`: receivers of notifications are complete and within their limits, and none is ahead
-///   of the events.
-/// - `MANAGEMENT-1`: each managed cluster is registered, its number of linked clients is within the
-///   limit, and no client is linked to two clusters. A linked client need not exist.
-/// - `MANAGEMENT-2`: revisions of locks and of groups are unique, and none is in the future; the
-///   numbers of locks, policies and enrollment tokens are within their limits.
-/// - `MANAGEMENT-3`: no locked user has a valid token.
-/// - `AUDIT-1`: audit records are numbered without gaps, and the hash chain of the newest is valid.
-/// - `AUDIT-2`: the numbers of audit records and of aggregated calls are within their limits.
 pub fn first_broken(state: &State) -> Option<&'static str> {
     first_broken_of_fleet(state)
         .or_else(|| first_broken_of_license(state))
@@ -57,12 +25,15 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
 fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
     let now = state.time();
     for (id, cluster) in state.fleet().iter() {
+        // Cluster IDs have 1 to 4096 bytes without control characters; addresses are not empty.
         if id.is_empty()
             || cluster.address().is_empty()
             || limits::check_text("id", id, limits::TEXT_BYTES_MAX).is_err()
         {
             return Some("FLEET-1");
         }
+
+        // No time is in the future, and no heartbeat is older than its cluster's registration.
         let is_heartbeat_early = cluster.last_heartbeat != crate::LogTime::NEVER
             && cluster.last_heartbeat < cluster.created_at;
         if cluster.created_at > now || cluster.last_heartbeat > now || is_heartbeat_early {
@@ -70,9 +41,12 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
         }
     }
 
+    // The number of clusters is within its limit.
     if state.fleet().len() > limits::CLUSTERS_MAX {
         return Some("FLEET-2");
     }
+
+    // The numbers of clusters by state agree with the clusters; events are within their limit.
     if !state.fleet().is_consistent() || !state.events.is_consistent() {
         return Some("FLEET-4");
     }
@@ -80,14 +54,17 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_license(state: &State) -> Option<&'static str> {
+    // A license has an expiry and an activation code, either plaintext or encrypted.
     if let Some(license) = state.licensing().record()
         && (license.activation_code.is_empty() == license.activation_code_sealed.is_empty()
             || license.expires.is_none())
     {
         return Some("LICENSE-1");
     }
-    if let Some(membership) = state.enterprise().registration()
-        && membership.id.is_empty()
+
+    // The server's own registration has an ID.
+    if let Some(registration) = state.enterprise().registration()
+        && registration.id.is_empty()
     {
         return Some("ENTERPRISE-1");
     }
@@ -95,12 +72,14 @@ fn first_broken_of_license(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_cache(state: &State) -> Option<&'static str> {
+    // The indexes of the idempotency cache agree, and its size is within its limit.
     if !state.idempotency_cache.is_consistent()
         || state.idempotency_cache.len() > limits::CACHED_RESPONSES_MAX
     {
         return Some("ANSWERS-1");
     }
 
+    // Cached responses are ordered by time.
     let mut last = None;
     for (_, response) in state.idempotency_cache.iter() {
         if Some(response.at) < last || response.at > state.time() {
@@ -112,6 +91,7 @@ fn first_broken_of_cache(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
+    // The number of unknown clusters is within its limit, and no heartbeat is in the future.
     let mut unknown = state.quarantine().unknown_clusters();
     if state.quarantine().unknown_count() > limits::UNKNOWN_CLUSTERS_MAX
         || unknown.any(|(_, it)| it.last_heartbeat > state.time())
@@ -122,9 +102,14 @@ fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_notifications(state: &State) -> Option<&'static str> {
+    // Receivers of notifications are complete and within their limits, and none is ahead of the
+    // events.
     if !state.receivers.is_consistent(&state.events) {
         return Some("NOTIFY-1");
     }
+
+    // Incidents begin with their opening and end with their resolution, a subject has one open
+    // incident of a kind at most, and only existing receivers wait for updates.
     if !state.incidents().is_consistent(state.receivers.slots()) {
         return Some("INCIDENT-1");
     }
@@ -134,32 +119,51 @@ fn first_broken_of_notifications(state: &State) -> Option<&'static str> {
 fn first_broken_of_identity(identity: &IdentityState) -> Option<&'static str> {
     let connectors = identity.connectors();
     let clients = identity.clients();
-    let is_wrong = connectors.iter().any(|it| connectors::check(it).is_err())
+
+    // Connectors and clients are complete and within their limits.
+    let is_any_invalid = connectors.iter().any(|it| connectors::check(it).is_err())
         || clients.iter().any(|it| clients::check(it).is_err());
-    if is_wrong {
+    if is_any_invalid {
         return Some("IDENTITY-1");
     }
-    let is_full = connectors.len() > limits::CONNECTORS_MAX || clients.len() > limits::CLIENTS_MAX;
-    if is_full {
+
+    // The numbers of connectors and clients are within their limits.
+    let exceeds_limit =
+        connectors.len() > limits::CONNECTORS_MAX || clients.len() > limits::CLIENTS_MAX;
+    if exceeds_limit {
         return Some("IDENTITY-2");
     }
-    let is_sound = identity.keys.is_consistent()
+
+    // The indexes of codes, refresh tokens and revoked grants agree, their numbers are within their
+    // limits, and signing keys have unique IDs.
+    let is_consistent = identity.keys.is_consistent()
         && identity.cluster_keys.is_consistent()
         && identity.codes().is_consistent()
         && identity.refresh_tokens().is_consistent()
         && identity.revoked_grants().is_consistent();
-    (!is_sound).then_some("IDENTITY-3")
+    if !is_consistent {
+        return Some("IDENTITY-3");
+    }
+    None
 }
 
 fn first_broken_of_audit(audit: &AuditLog) -> Option<&'static str> {
+    // Audit records are numbered without gaps, and the hash chain of the newest is valid.
     if !audit.is_consistent() {
         return Some("AUDIT-1");
     }
-    (!audit.is_bounded()).then_some("AUDIT-2")
+
+    // The numbers of audit records and of aggregated calls are within their limits.
+    if !audit.is_bounded() {
+        return Some("AUDIT-2");
+    }
+    None
 }
 
 fn first_broken_of_auth(state: &State) -> Option<&'static str> {
     let auth = state.auth();
+
+    // While auth is on, root has the role clusterAdmin on the cluster.
     let cluster = auth.bindings().get(&Resource::Cluster);
     let admin = roles::role("clusterAdmin");
     let is_root_admin = cluster
@@ -169,6 +173,7 @@ fn first_broken_of_auth(state: &State) -> Option<&'static str> {
         return Some("AUTH-1");
     }
 
+    // While auth is off, there are no tokens, revoked tokens or groups.
     let is_empty = auth.tokens().is_empty()
         && auth.tokens().revocation_list_len() == 0
         && auth.groups().size() == 0;
@@ -176,12 +181,18 @@ fn first_broken_of_auth(state: &State) -> Option<&'static str> {
         return Some("AUTH-2");
     }
 
+    // The indexes of tokens agree, and so do the indexes of groups.
     if !auth.tokens().is_consistent() || !auth.groups().is_consistent() {
         return Some("AUTH-3");
     }
+
+    // Each subject revocation has tokens that are not deleted yet; their number is within its
+    // limit.
     if !auth.tokens().are_subject_revocations_consistent(state.index()) {
         return Some("AUTH-4");
     }
+
+    // No token in the revocation list is stored as a token; the list is within its limit.
     if !auth.tokens().is_revocation_list_consistent(state.index()) {
         return Some("AUTH-5");
     }

@@ -7,27 +7,28 @@ use muster_log::{Rejection, RejectionKind};
 
 use crate::rejection;
 
-/// Registered clusters: the design target of one million, with a small margin.
-pub const CLUSTERS_MAX: usize = 1 << 20;
+// ---- Texts and secrets ----
 
 /// Bytes of a cluster's ID, addresses, deployment ID and client ID: the size of Pachyderm's
 /// columns.
 pub const TEXT_BYTES_MAX: usize = 4096;
 
-/// Bytes of a reported version: Pachyderm's column has 64; distributions append suffixes.
-pub const VERSION_BYTES_MAX: usize = 256;
-
-/// Bytes of a cluster secret. Only its digest is stored.
-pub const SECRET_BYTES_MAX: usize = 4096;
-
-/// Bytes of an activation code: usually about 2 KiB. Each heartbeat response contains it.
-pub const ACTIVATION_CODE_BYTES_MAX: usize = 64 * 1024;
-
 /// Bytes that encryption adds to a text.
 pub const ENCRYPTION_OVERHEAD_BYTES_MAX: usize = 64;
 
-/// Bytes of a claim of the activation code that is stored separately.
-pub const CLAIM_BYTES_MAX: usize = 4096;
+/// Bytes of one encrypted secret or key.
+pub const ENCRYPTED_BYTES_MAX: usize = 8192;
+
+/// Bytes of a duration such as `24h`.
+pub const DURATION_BYTES_MAX: usize = 64;
+
+/// Bytes of the note of an acknowledgement, and of the reason for muting.
+pub const NOTE_BYTES_MAX: usize = 1024;
+
+/// Bytes of a URL.
+pub const URL_BYTES_MAX: usize = 2048;
+
+// ---- Requests, cached responses and snapshots ----
 
 /// Bytes of a request from a caller that is not authenticated. Nearly all requests are smaller.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -48,6 +49,28 @@ pub const CACHED_RESPONSES_BYTES_MAX: usize = 16 << 20;
 /// Lifetime of a cached response: longer than clients retry.
 pub const CACHED_RESPONSE_AGE_MAX: Duration = Duration::from_hours(24);
 
+/// Target bytes of a snapshot record. No item is larger than 128 KiB, so records stay below 1 MiB.
+pub const RECORD_BYTES_TARGET: usize = 256 * 1024;
+
+// ---- The license ----
+
+/// Bytes of an activation code: usually about 2 KiB. Each heartbeat response contains it.
+pub const ACTIVATION_CODE_BYTES_MAX: usize = 64 * 1024;
+
+/// Bytes of a claim of the activation code that is stored separately.
+pub const CLAIM_BYTES_MAX: usize = 4096;
+
+// ---- Clusters and heartbeats ----
+
+/// Registered clusters: the design target of one million, with a small margin.
+pub const CLUSTERS_MAX: usize = 1 << 20;
+
+/// Bytes of a reported version: Pachyderm's column has 64; distributions append suffixes.
+pub const VERSION_BYTES_MAX: usize = 256;
+
+/// Bytes of a cluster secret. Only its digest is stored.
+pub const SECRET_BYTES_MAX: usize = 4096;
+
 /// A replaced cluster secret stays valid for a week while the new one is not used, so that
 /// operators can configure it in the cluster. A second change invalidates the first secret
 /// immediately.
@@ -59,8 +82,46 @@ pub const UNKNOWN_CLUSTERS_MAX: usize = 1_000;
 /// Heartbeats in one command: limits the time to apply one entry.
 pub const HEARTBEATS_PER_COMMAND_MAX: usize = 4096;
 
-/// Target bytes of a snapshot record. No item is larger than 128 KiB, so records stay below 1 MiB.
-pub const RECORD_BYTES_TARGET: usize = 256 * 1024;
+/// Clusters in one command: limits the time to apply one entry.
+pub const CLUSTERS_PER_COMMAND_MAX: usize = 1000;
+
+/// Labels of a cluster: they are part of each response with it.
+pub const LABELS_MAX: usize = 32;
+
+/// Bytes of the description of changed attributes: half of an audit record, which also names the
+/// clusters.
+pub const ATTRIBUTE_CHANGE_BYTES_MAX: usize = AUDIT_RESOURCE_BYTES_MAX / 2;
+
+/// Combinations of regions and tiers: each has its own metrics.
+pub const REGION_TIERS_MAX: usize = 500;
+
+/// Attributes of deleted clusters: enough to register a fleet again.
+pub const DELETED_ATTRIBUTES_MAX: usize = 10_000;
+
+/// Deleted clusters that stay in reports: five deletions a day for 400 days.
+pub const DELETED_CLUSTERS_MAX: usize = 2000;
+
+/// For how long a deleted cluster stays in reports: as long as the daily totals of a registered
+/// one.
+pub const DELETED_CLUSTER_RETENTION: Duration = Duration::from_hours(400 * 24);
+
+/// Maximum expected time between two heartbeats: 30 days.
+pub const INTERVAL_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
+
+/// Bytes of the problem that the agent of a cluster reports.
+pub const AGENT_PROBLEM_BYTES_MAX: usize = 512;
+
+/// Bytes of a label selector.
+pub const SELECTOR_BYTES_MAX: usize = 2048;
+
+/// Results in the report of an agent, which leaves room for the probes of later releases.
+pub const PROBES_MAX: usize = 8;
+
+/// Recent changes of clusters that are remembered, so that clients and the monitor can read only
+/// what is new. Fewer clusters than this change in the seconds between two reads.
+pub const CLUSTER_CHANGES_MAX: usize = 1 << 16;
+
+// ---- Tokens, roles and logins of this server ----
 
 /// Tokens, including expired ones that are not deleted yet: the design target of one million, with
 /// a small margin.
@@ -99,6 +160,7 @@ pub const PRINCIPAL_BYTES_MAX: usize = 1024;
 /// Pending logins: they can be started without authentication, and last minutes.
 pub const LOGINS_MAX: usize = 10_000;
 
+/// The longest lifetime of a pending login.
 pub const LOGIN_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// How long a repeated activation of auth can replace an unused root token: enough to repeat the
@@ -112,111 +174,7 @@ pub const LOGINS_PER_ADDRESS_MAX: usize = LOGINS_MAX / 20;
 /// Scopes in the OIDC configuration of Muster's own login.
 pub const SCOPES_MAX: usize = 100;
 
-/// Bytes of one encrypted secret or key.
-pub const ENCRYPTED_BYTES_MAX: usize = 8192;
-
-/// Connectors: the login page lists all of them.
-pub const CONNECTORS_MAX: usize = 100;
-
-/// Bytes of a connector's encrypted configuration, which contains certificates and keys.
-pub const CONNECTOR_CONFIG_BYTES_MAX: usize = 64 * 1024;
-
-/// OIDC clients: each cluster has one.
-pub const CLIENTS_MAX: usize = CLUSTERS_MAX;
-
-/// Bytes of an OIDC client with its redirect URIs and trusted peers.
-pub const CLIENT_BYTES_MAX: usize = 64 * 1024;
-
-/// Seconds between rotations of the signing key: 30 days.
-pub const KEY_ROTATION_INTERVAL: Duration = Duration::from_hours(30 * 24);
-
-/// Seconds that a key is published before it signs: a day; applications cache keys for minutes.
-pub const KEY_PREPUBLISH_TIME: Duration = Duration::from_hours(24);
-
-/// Maximum lifetime of an ID token: 30 days.
-pub const ID_TOKEN_LIFETIME_MAX: Duration = Duration::from_hours(30 * 24);
-pub const ID_TOKEN_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
-
-/// Seconds that a retired key stays published: a day longer than the lifetime of ID tokens.
-pub const RETIRED_KEY_RETENTION: Duration =
-    ID_TOKEN_LIFETIME_MAX.saturating_add(Duration::from_hours(24));
-
-/// Retired keys: usually one or two; more only if the clock jumps.
-pub const KEYS_RETIRED_MAX: usize = 16;
-
-/// Seconds in which an authorization code can be exchanged for tokens.
-pub const CODE_LIFETIME: Duration = Duration::from_mins(1);
-
-/// Seconds until a code is deleted: longer than a login can take, so that each login has only one
-/// code.
-pub const CODE_RETENTION: Duration = Duration::from_mins(15);
-
-/// Stored authorization codes: about twenty logins per second.
-pub const CODES_MAX: usize = 20_000;
-
-/// Bytes of a grant: the user's claims with a thousand groups of usual length.
-pub const GRANT_BYTES_MAX: usize = 64 * 1024;
-
-pub const ACCESS_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
-
-pub const REFRESH_TOKENS_MAX: usize = 100_000;
-
-/// Grants with a refresh token of one user and client: one for each device.
-pub const REFRESH_TOKENS_PER_USER_MAX: usize = 20;
-
-/// Seconds in which a used refresh token returns the same successor again: the response may have
-/// been lost.
-pub const REFRESH_REUSE_GRACE: Duration = Duration::from_secs(10);
-
-/// Revoked grants whose access tokens may not have expired yet.
-pub const REVOKED_GRANTS_MAX: usize = 20_000;
-
-/// Users whose tokens were all revoked within the longest lifetime of an ID token.
-pub const REVOKED_USERS_MAX: usize = 20_000;
-
-/// Browser sessions. Beyond the limit, the one that expires first is deleted.
-pub const SESSIONS_MAX: usize = 100_000;
-
-/// Browser sessions of one user: one for each device.
-pub const SESSIONS_PER_USER_MAX: usize = 20;
-
-/// Applications, and grants, that a session remembers for its logout.
-pub const SESSION_LOGINS_MAX: usize = 200;
-
-/// Sessions in one `EndSessions`: each revokes up to [`SESSION_LOGINS_MAX`] grants.
-pub const SESSIONS_ENDED_AT_ONCE_MAX: usize = 50;
-
-pub const LOGOUT_NOTICES_MAX: usize = 20_000;
-
-/// Seconds for which a back-channel logout is repeated.
-pub const LOGOUT_NOTICE_LIFETIME: Duration = Duration::from_hours(24);
-
-/// Stored SAML assertions: one for each code.
-pub const ASSERTIONS_MAX: usize = CODES_MAX;
-
-/// Stored SAML assertions of one user, so that one user cannot fill the table and block the logins
-/// of others.
-pub const ASSERTIONS_PER_USER_MAX: usize = 500;
-
-/// Login names with wrong passwords. Beyond the limit, the one with the fewest is forgotten.
-pub const WRONG_PASSWORDS_MAX: usize = 100_000;
-
-pub const DEVICE_LOGIN_LIFETIME: Duration = Duration::from_mins(10);
-
-/// Pending logins of devices. They need no credentials, so a new one replaces the oldest.
-pub const DEVICE_LOGINS_MAX: usize = 10_000;
-
-pub const DEVICE_LOGINS_PER_ADDRESS_MAX: usize = 100;
-
-/// Lifetime of a session of the console: a long working day.
-pub const CONSOLE_SESSION_SECONDS: u64 = 12 * 60 * 60;
-/// Sessions and links of the console. A further one ends the one that expires first.
-pub const CONSOLE_SESSIONS_MAX: usize = 20_000;
-/// Sessions and links of the console for one principal. A team may share a principal.
-pub const CONSOLE_SESSIONS_PER_PRINCIPAL_MAX: usize = 50;
-
-/// Bytes of a duration such as `24h`.
-pub const DURATION_BYTES_MAX: usize = 64;
+// ---- The audit log ----
 
 /// Maximum retention of audit records: about 500 MB.
 pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
@@ -224,8 +182,8 @@ pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
 /// Default retention of audit records: about 20 MiB of memory and of each snapshot.
 pub const AUDIT_RECORDS_DEFAULT: u64 = 50_000;
 
-/// Logins, reads and denials that are kept after other principals' records displaced them, or as many as
-/// the retention allows if that is less: about 20 MiB.
+/// Logins, reads and denials that are kept after other principals' records displaced them, or as
+/// many as the retention allows if that is less: about 20 MiB.
 pub const AUDIT_RESERVE_MAX: u64 = AUDIT_RECORDS_DEFAULT;
 
 /// Default retention time of audit records: 400 days, enough for a yearly review.
@@ -255,8 +213,8 @@ pub const AUDIT_AUTHENTICATED_KINDS_MAX: usize = 256;
 /// that need no role: logging in and revoking own tokens. The same for reads of one secret.
 pub const AUDIT_UNPRIVILEGED_MAX: usize = 8;
 
-/// The same for the logins of one job, each of which names its run. A larger job array must not displace
-/// the rest of the audit log.
+/// Login records of one job per window before further ones are aggregated. Each names its run, and
+/// a larger job array must not displace the rest of the audit log.
 pub const AUDIT_JOB_RUNS_MAX: usize = 100;
 
 /// Newest audit records that are searched for the repetitions that [`AUDIT_UNPRIVILEGED_MAX`]
@@ -266,60 +224,52 @@ pub const AUDIT_SEARCHED_MAX: usize = 512;
 /// Kinds of calls in one command.
 pub const AUDIT_CALLS_MAX: usize = 512;
 
+/// Bytes of the caller's network address in an audit record.
 pub const AUDIT_PEER_BYTES_MAX: usize = 64;
+
+/// Bytes of the method in an audit record.
 pub const AUDIT_RPC_BYTES_MAX: usize = 128;
+
+/// Bytes of the resource in an audit record.
 pub const AUDIT_RESOURCE_BYTES_MAX: usize = 512;
+
+/// Bytes of the error name in an audit record.
 pub const AUDIT_REFUSAL_BYTES_MAX: usize = 64;
 
-/// Clusters in one command: limits the time to apply one entry.
-pub const CLUSTERS_PER_COMMAND_MAX: usize = 1000;
+// ---- Silences, outages and downtimes ----
 
-/// Labels of a cluster: they are part of each response with it.
-pub const LABELS_MAX: usize = 32;
-
-/// Bytes of the description of changed attributes: half of an audit record, which also names the
-/// clusters.
-pub const ATTRIBUTE_CHANGE_BYTES_MAX: usize = AUDIT_RESOURCE_BYTES_MAX / 2;
-
-/// Combinations of regions and tiers: each has its own metrics.
-pub const REGION_TIERS_MAX: usize = 500;
-
-/// Attributes of deleted clusters: enough to register a fleet again.
-pub const DELETED_ATTRIBUTES_MAX: usize = 10_000;
-
-/// Deleted clusters that stay in reports: five deletions a day for 400 days.
-pub const DELETED_CLUSTERS_MAX: usize = 2000;
-
-/// For how long a deleted cluster stays in reports: as long as the daily totals of a registered one.
-pub const DELETED_CLUSTER_RETENTION: Duration = Duration::from_hours(400 * 24);
-
-/// Maximum expected time between two heartbeats: 30 days.
-pub const INTERVAL_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
-
-/// Bytes of the problem that the agent of a cluster reports.
-pub const AGENT_PROBLEM_BYTES_MAX: usize = 512;
-
-/// Bytes of a label selector.
-pub const SELECTOR_BYTES_MAX: usize = 2048;
-
-/// Maintenance windows: the index of their selectors has one bit for each.
+/// Planned silences: the index of their selectors has one bit for each.
 pub const PLANNED_SILENCES_MAX: usize = 100;
 
-/// Immediate silences of one cluster. A further one displaces a silence that a longer one makes redundant.
+/// Immediate silences of one cluster. A further one displaces a silence that a longer one makes
+/// redundant.
 pub const CLUSTER_SILENCES_MAX: usize = 20;
 
+/// Bytes of the name of a silence.
 pub const MAINTENANCE_NAME_BYTES_MAX: usize = 256;
+
+/// Bytes of the reason for a silence.
 pub const MAINTENANCE_REASON_BYTES_MAX: usize = 1024;
 
 /// Stored outages that concern all regions: one every five minutes for a week.
 pub const OUTAGES_MAX: usize = 2016;
 
-/// Regions with declared outages, and outages of each: they are stored in one record.
+/// Regions with declared outages: all are stored in one record.
 pub const OUTAGE_REGIONS_MAX: usize = 100;
+
+/// Declared outages of one region.
 pub const REGION_OUTAGES_MAX: usize = 30;
 
 /// Retention of outages: a week, which is longer than any cluster takes to become LOST.
 pub const OUTAGE_AGE_MAX: Duration = Duration::from_hours(7 * 24);
+
+/// Downtimes of a cluster that are stored individually: two each week for a year.
+pub const DOWNTIMES_MAX: usize = 100;
+
+/// Daily totals of a cluster's older downtimes: thirteen months, if it fails every day.
+pub const DAY_TOTALS_MAX: usize = 401;
+
+// ---- Events and incidents ----
 
 /// Stored events of the fleet: about 30 MB.
 pub const EVENTS_MAX: usize = 100_000;
@@ -339,29 +289,13 @@ pub const RESOLVED_INCIDENTS_MAX: usize = 10_000;
 /// Incidents in one command: limits the time to apply one entry.
 pub const INCIDENTS_PER_COMMAND_MAX: usize = 1000;
 
-/// Bytes of the note of an acknowledgement, and of the reason for muting.
-pub const NOTE_BYTES_MAX: usize = 1024;
-
-/// Downtimes of a cluster that are stored individually: two each week for a year.
-pub const DOWNTIMES_MAX: usize = 100;
-
-/// Daily totals of a cluster's older downtimes: thirteen months, if it fails every day.
-pub const DAY_TOTALS_MAX: usize = 401;
-
-/// Results in the report of an agent, which leaves room for the probes of later releases.
-pub const PROBES_MAX: usize = 8;
-
-/// Recent changes of clusters that are remembered, so that clients and the monitor can read only
-/// what is new. Fewer clusters than this change in the seconds between two reads.
-pub const CLUSTER_CHANGES_MAX: usize = 1 << 16;
+// ---- Notifications ----
 
 /// Receivers of notifications: each has one of the 64 bits in the updates of incidents.
 pub const RECEIVERS_MAX: usize = 50;
 
 /// URLs of a receiver: the replicas of an Alertmanager.
 pub const RECEIVER_URLS_MAX: usize = 10;
-
-pub const URL_BYTES_MAX: usize = 2048;
 
 /// Regions of a receiver: each event compares all of them.
 pub const RECEIVER_REGIONS_MAX: usize = 50;
@@ -375,29 +309,158 @@ pub const FAILED_DELIVERIES_MAX: usize = 100;
 /// Bytes of the reason of a failed delivery.
 pub const DELIVERY_ERROR_BYTES_MAX: usize = 256;
 
+// ---- Connectors, clients and keys of the identity provider ----
+
+/// Connectors: the login page lists all of them.
+pub const CONNECTORS_MAX: usize = 100;
+
+/// Bytes of a connector's encrypted configuration, which contains certificates and keys.
+pub const CONNECTOR_CONFIG_BYTES_MAX: usize = 64 * 1024;
+
+/// OIDC clients: each cluster has one.
+pub const CLIENTS_MAX: usize = CLUSTERS_MAX;
+
+/// Bytes of an OIDC client with its redirect URIs and trusted peers.
+pub const CLIENT_BYTES_MAX: usize = 64 * 1024;
+
+/// The time between rotations of the signing key: 30 days.
+pub const KEY_ROTATION_INTERVAL: Duration = Duration::from_hours(30 * 24);
+
+/// How long a key is published before it signs. Applications cache keys for minutes.
+pub const KEY_PREPUBLISH_TIME: Duration = Duration::from_hours(24);
+
+/// Maximum lifetime of an ID token: 30 days.
+pub const ID_TOKEN_LIFETIME_MAX: Duration = Duration::from_hours(30 * 24);
+
+/// Default lifetime of an ID token: a day.
+pub const ID_TOKEN_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
+
+/// How long a retired key stays published: a day longer than any ID token is valid.
+pub const RETIRED_KEY_RETENTION: Duration =
+    ID_TOKEN_LIFETIME_MAX.saturating_add(Duration::from_hours(24));
+
+/// Retired keys: usually one or two; more only if the clock jumps.
+pub const KEYS_RETIRED_MAX: usize = 16;
+
+/// A cluster whose clock is behind accepts an ID token this long after its expiry.
+pub const CLUSTER_CLOCK_MARGIN: Duration = Duration::from_mins(5);
+
+// ---- Grants and sessions ----
+
+/// How long an authorization code can be exchanged for tokens.
+pub const CODE_LIFETIME: Duration = Duration::from_mins(1);
+
+/// How long a code is stored: longer than a login can take, so that each login has only one code.
+pub const CODE_RETENTION: Duration = Duration::from_mins(15);
+
+/// Stored authorization codes: about twenty logins per second.
+pub const CODES_MAX: usize = 20_000;
+
+/// Bytes of a grant: the user's claims with a thousand groups of usual length.
+pub const GRANT_BYTES_MAX: usize = 64 * 1024;
+
+/// Lifetime of the access token that an application gets.
+pub const ACCESS_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
+
+/// Grants with a refresh token, of all users together.
+pub const REFRESH_TOKENS_MAX: usize = 100_000;
+
+/// Grants with a refresh token of one user and client: one for each device.
+pub const REFRESH_TOKENS_PER_USER_MAX: usize = 20;
+
+/// How long a used refresh token returns the same successor, as the response may have been lost.
+pub const REFRESH_REUSE_GRACE: Duration = Duration::from_secs(10);
+
+/// Revoked grants whose access tokens may not have expired yet.
+pub const REVOKED_GRANTS_MAX: usize = 20_000;
+
+/// Users whose tokens were all revoked within the longest lifetime of an ID token.
+pub const REVOKED_USERS_MAX: usize = 20_000;
+
+/// Browser sessions. Beyond the limit, the one that expires first is deleted.
+pub const SESSIONS_MAX: usize = 100_000;
+
+/// Browser sessions of one user: one for each device.
+pub const SESSIONS_PER_USER_MAX: usize = 20;
+
+/// Applications, and grants, that a session remembers for its logout.
+pub const SESSION_LOGINS_MAX: usize = 200;
+
+/// Sessions in one `EndSessions`: each revokes up to [`SESSION_LOGINS_MAX`] grants.
+pub const SESSIONS_ENDED_AT_ONCE_MAX: usize = 50;
+
+/// Pending back-channel logout notifications.
+pub const LOGOUT_NOTICES_MAX: usize = 20_000;
+
+/// How long a back-channel logout is retried.
+pub const LOGOUT_NOTICE_LIFETIME: Duration = Duration::from_hours(24);
+
+/// Stored SAML assertions: one for each code.
+pub const ASSERTIONS_MAX: usize = CODES_MAX;
+
+/// Stored SAML assertions of one user, so that one user cannot fill the table and block the logins
+/// of others.
+pub const ASSERTIONS_PER_USER_MAX: usize = 500;
+
+/// Login names with wrong passwords. Beyond the limit, the one with the fewest is forgotten.
+pub const WRONG_PASSWORDS_MAX: usize = 100_000;
+
+/// Lifetime of the pending login of a device.
+pub const DEVICE_LOGIN_LIFETIME: Duration = Duration::from_mins(10);
+
+/// Pending logins of devices. They need no credentials, so a new one replaces the oldest.
+pub const DEVICE_LOGINS_MAX: usize = 10_000;
+
+/// Pending logins of devices from one network address.
+pub const DEVICE_LOGINS_PER_ADDRESS_MAX: usize = 100;
+
+/// Lifetime of a session of the console: a long working day.
+pub const CONSOLE_SESSION_SECONDS: u64 = 12 * 60 * 60;
+
+/// Sessions and links of the console. A further one ends the one that expires first.
+pub const CONSOLE_SESSIONS_MAX: usize = 20_000;
+
+/// Sessions and links of the console for one principal. A team may share a principal.
+pub const CONSOLE_SESSIONS_PER_PRINCIPAL_MAX: usize = 50;
+
+/// Sessions of deleted connectors that one entry ends. The same number applies to the refresh
+/// tokens, and to the codes, of deleted clients and connectors.
+pub const ORPHANS_PER_ENTRY_MAX: usize = 64;
+
+/// The default lifetime of a user's token in pachd.
+pub const CLUSTER_SESSION_LIFETIME: Duration = Duration::from_hours(30 * 24);
+
+/// How long one attempt to refresh a grant keeps other attempts out: longer than a request to an
+/// identity provider and the log entry of its result.
+pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
+
+// ---- Policies and enrollment ----
+
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
+
 /// Bytes of one policy: room for 200 users. More users belong in a group.
 pub const POLICY_BYTES_MAX: usize = 8 << 10;
 
 /// Enrollment tokens that have not expired. Their list fits into one response.
 pub const ENROLLMENT_TOKENS_MAX: usize = 250;
+
+/// Uses of one enrollment token.
 pub const ENROLLMENT_TOKEN_USES_MAX: u32 = 1000;
+
+/// Maximum lifetime of an enrollment token that is not reusable: a week.
 pub const ENROLLMENT_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 
-/// Each cluster can have a reusable enrollment token, so they are many and must be small.
+/// Reusable enrollment tokens: each cluster can have its own.
 pub const REUSABLE_TOKENS_MAX: usize = 5000;
+
+/// Bytes of a reusable enrollment token, which must be small because there are many.
 pub const REUSABLE_TOKEN_BYTES_MAX: usize = 2 << 10;
 
 /// The announced CA certificates. Each has one or two KiB.
 pub const CA_BYTES_MAX: usize = 32 << 10;
 
-/// The report on access of one cluster: about 20,000 bindings.
-pub const ACCESS_REPORT_BYTES_MAX: usize = 1 << 20;
-/// Those of all clusters, which get equal shares. Each replica has them in memory and in its snapshots.
-pub const ACCESS_REPORTS_BYTES_MAX: usize = 256 << 20;
-/// More than the largest report needs, even if its parts are only half full.
-pub const ACCESS_PARTS_MAX: usize = 64;
+/// Maximum lifetime of a reusable enrollment token: ten years.
 pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
 
 /// OIDC clients of one cluster, such as one for pachd and one for Console.
@@ -406,8 +469,35 @@ pub const LINKED_CLIENTS_MAX: usize = 8;
 /// How long an unfinished rotation keeps the previous secrets valid, as pachd may still use them.
 pub const ROTATION_TIME_MAX: Duration = Duration::from_hours(365 * 24);
 
+// ---- Reports of agents ----
+
+/// Bytes of the access report of one cluster: about 20,000 bindings.
+pub const ACCESS_REPORT_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of the access reports of all clusters, which get equal shares. Each replica has them in
+/// memory and in its snapshots.
+pub const ACCESS_REPORTS_BYTES_MAX: usize = 256 << 20;
+
+/// Parts of an access report: more than the largest needs, even if they are only half full.
+pub const ACCESS_PARTS_MAX: usize = 64;
+
+/// Differences between policies and actual roles in an agent's report.
+pub const DRIFT_MAX: usize = 20;
+
+/// Bytes of each text in a difference between policies and actual roles.
+pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
+
+/// Bytes of an ID, a URL or a principal in the report of an agent.
+pub const OBSERVED_NAME_BYTES_MAX: usize = 1 << 10;
+
+/// Bytes of an agent's report: enough for the maximum of drift, orphaned locks and roles.
+pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
+
+// ---- Locks and accounts ----
+
 /// Active and ended locks of users. At the limit, a new lock displaces an ended one.
 pub const LOCKS_MAX: usize = 100_000;
+
 /// Spellings of a locked user that agents get. They find further ones in their cluster.
 pub const LOCK_SPELLINGS_MAX: usize = 16;
 
@@ -416,83 +506,88 @@ pub const LOCK_ACCOUNTS_MAX: usize = 16;
 
 /// Accounts of all connectors. A further one displaces the one with the oldest login.
 pub const ACCOUNTS_MAX: usize = SESSIONS_MAX;
+
 /// Bytes of all accounts together, as one account can have a thousand groups.
 pub const ACCOUNTS_BYTES_MAX: usize = 64 << 20;
+
 /// Users who have enrolled an authenticator app, including those whose accounts are deleted.
 pub const TOTP_ENROLLMENTS_MAX: usize = 200_000;
+
 /// Login names and aliases of one account.
 pub const ACCOUNT_NAMES_MAX: usize = 8;
+
 /// Accounts whose access one log entry ends.
 pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
-/// Sessions, refresh tokens and codes of deleted clients and connectors, of each of which one log entry
-/// ends this many.
-pub const ORPHANS_PER_ENTRY_MAX: usize = 64;
-/// The default lifetime of a user's token in pachd.
-pub const CLUSTER_SESSION_LIFETIME: Duration = Duration::from_hours(30 * 24);
-
-/// Reasons whose hold is recorded. The brake holds further ones only while they are a mass removal.
-pub const HELD_REASONS_MAX: usize = 200;
-/// Users whom one command gives an account.
-pub const REPORTED_USERS_PER_COMMAND_MAX: usize = 100;
-/// Users whom an agent signs out in one round. A lock that arrives meanwhile waits for about a second.
-pub const SIGN_OUTS_PER_COMMAND_MAX: usize = 200;
-/// Sign-outs that are remembered for one cluster. No access report has room for more users.
-pub const SIGN_OUTS_MAX: usize = 100_000;
-/// Accounts whose address one command changes.
-pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
-/// Addresses that a directory's status names.
-pub const SAMPLED_ACCOUNTS_MAX: usize = 20;
-/// Findings about accounts in one command.
-pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
-/// Accounts that one command marks as removed from their directory. Heartbeats wait meanwhile.
-pub const REMOVALS_PER_COMMAND_MAX: usize = 25;
-
-/// SCIM users and groups of one connector, their size, and their memberships.
-pub const SCIM_RESOURCES_MAX: usize = 200_000;
-pub const SCIM_BYTES_MAX: usize = 64 << 20;
-pub const SCIM_MEMBERSHIPS_MAX: usize = 1_000_000;
-/// The stored attributes of one SCIM user or group.
-pub const SCIM_RESOURCE_BYTES_MAX: usize = 16 << 10;
-/// Earlier names that are kept for a renamed SCIM group.
-pub const SCIM_EARLIER_NAMES_MAX: usize = 8;
 
 /// An account is kept this long after its last login, so that a lock finds it after a long leave.
 pub const ACCOUNT_RETENTION: Duration = Duration::from_hours(400 * 24);
 
 /// Addresses of one account. The first one and the newest ones are kept.
 pub const ACCOUNT_ADDRESSES_MAX: usize = 8;
+
 /// Clients for which an account records its last ID token. The newest are kept. At feature level 4,
 /// exceeding the limit counts as an ID token for a cluster instead.
 pub const ACCOUNT_CLIENTS_MAX: usize = 8;
 
-/// How long one attempt to refresh a grant keeps other attempts out: longer than a request to an
-/// identity provider and the log entry of its result.
-pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
-
-/// A cluster whose clock is behind accepts an ID token this long after its expiry.
-pub const CLUSTER_CLOCK_MARGIN: Duration = Duration::from_mins(5);
-
 /// Users whose groups are remembered. A further one displaces the user with the oldest login.
 pub const KNOWN_USERS_MAX: usize = 100_000;
+
 /// Bytes of all remembered users together, as one user can have a thousand groups.
 pub const KNOWN_USERS_BYTES_MAX: usize = 32 << 20;
 
-/// Differences between policies and actual roles in an agent's report, and the bytes of each text
-/// in such a difference.
-pub const DRIFT_MAX: usize = 20;
-pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
-/// Bytes of an ID, a URL or a principal in the report of an agent.
-pub const OBSERVED_NAME_BYTES_MAX: usize = 1 << 10;
-/// Bytes of an agent's report: enough for the maximum of drift, orphaned locks and roles.
-pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
+// ---- Directories ----
+
+/// Reasons whose hold is recorded. The brake holds further ones only while they are a mass removal.
+pub const HELD_REASONS_MAX: usize = 200;
+
+/// Users whom one command gives an account.
+pub const REPORTED_USERS_PER_COMMAND_MAX: usize = 100;
+
+/// Users whom an agent signs out in one round. A lock that arrives meanwhile waits for about a
+/// second.
+pub const SIGN_OUTS_PER_COMMAND_MAX: usize = 200;
+
+/// Sign-outs that are remembered for one cluster. No access report has room for more users.
+pub const SIGN_OUTS_MAX: usize = 100_000;
+
+/// Accounts whose address one command changes.
+pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
+
+/// Addresses that a directory's status names.
+pub const SAMPLED_ACCOUNTS_MAX: usize = 20;
+
+/// Findings about accounts in one command.
+pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
+
+/// Accounts that one command marks as removed from their directory. Heartbeats wait meanwhile.
+pub const REMOVALS_PER_COMMAND_MAX: usize = 25;
+
+/// SCIM users and groups of one connector.
+pub const SCIM_RESOURCES_MAX: usize = 200_000;
+
+/// Bytes of a connector's SCIM users and groups, beyond which new ones are rejected.
+pub const SCIM_BYTES_MAX: usize = 64 << 20;
+
+/// Memberships in the SCIM groups of one connector.
+pub const SCIM_MEMBERSHIPS_MAX: usize = 1_000_000;
+
+/// The stored attributes of one SCIM user or group.
+pub const SCIM_RESOURCE_BYTES_MAX: usize = 16 << 10;
+
+/// Earlier names that are kept for a renamed SCIM group.
+pub const SCIM_EARLIER_NAMES_MAX: usize = 8;
+
+// ---- Restores ----
 
 /// Spans of log time that restores have discarded since the policies were last confirmed. A further
 /// span is merged with the last one.
 pub const DISCARDED_SPANS_MAX: usize = 16;
 
-/// Gaps in the log's time, one for each recent election. A witness of a rollback must call before so
-/// many further elections have passed.
+/// Gaps in the log's time, one for each recent election. A witness of a rollback must call before
+/// so many further elections have passed.
 pub const LOG_GAPS_MAX: usize = 64;
+
+// ---- Checks ----
 
 /// Checks the length of a caller's text in bytes, and that it has no control characters, which
 /// could forge lines in logs and terminals. An empty text is valid.

@@ -3,6 +3,9 @@
 //! The previous group may have registered clusters or changed their secrets after the snapshot.
 //! Until an operator confirms the restore, heartbeats with an unknown ID or secret get a temporary
 //! error: *invalid ID or secret* would deactivate the cluster's enterprise features.
+//!
+//! Snapshot records call such an unknown cluster a *stray*, and the heartbeats beyond the limit of
+//! the list *untold*.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
 //! Conversion of the state to snapshot records and back.
+//!
+//! The first record is the *summary*, whose counts show whether the others are complete. Long lists
+//! are split into *chunks*, one for each record. The records call cached responses *answers*, and
+//! the unknown clusters of the quarantine *strays*.
 
 use std::sync::Arc;
 
@@ -325,15 +329,15 @@ impl<I: Iterator<Item: Message>> Iterator for RecordChunks<I> {
     }
 }
 
-fn enterprise_record(membership: &LicenseRegistration) -> EnterpriseRecord {
+fn enterprise_record(registration: &LicenseRegistration) -> EnterpriseRecord {
     EnterpriseRecord {
-        license_server: membership.license_server.clone(),
-        id: membership.id.clone(),
-        secret_digest: membership.secret.to_vec().into(),
-        license: membership.license.as_deref().cloned(),
-        heartbeat_failed: membership.license.is_none(),
-        last_heartbeat_us: membership.last_heartbeat.as_micros(),
-        secret_sealed: membership.secret_sealed.clone(),
+        license_server: registration.license_server.clone(),
+        id: registration.id.clone(),
+        secret_digest: registration.secret.to_vec().into(),
+        license: registration.license.as_deref().cloned(),
+        heartbeat_failed: registration.license.is_none(),
+        last_heartbeat_us: registration.last_heartbeat.as_micros(),
+        secret_sealed: registration.secret_sealed.clone(),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Counts rejected calls, so that a flood of them cannot fill the audit log.
 //!
-//! Calls are of one *kind* if they have the same principal, host, method, refusal and resource. The first
-//! call of a kind is recorded at once. The further ones become one record when the *window* ends,
-//! after [`limits::AUDIT_WINDOW`].
+//! Calls are of one *kind* if they have the same principal, host, method, refusal and resource. The
+//! first call of a kind is recorded at once. The further ones become one record when the *window*
+//! ends, after [`limits::AUDIT_WINDOW`].
 //!
-//! A window has room for a limited number of kinds: for all unauthenticated callers, for each principal,
-//! and for all principals together. Calls beyond that are counted under an *overflow* key.
+//! A window has room for a limited number of kinds: for all unauthenticated callers, for each
+//! principal, and for all principals together. Calls beyond that are counted under an *overflow*
+//! key.
 
 use imbl::OrdMap;
 use muster_log::{AuditClass, AuditRecord, AuditTally};
@@ -19,7 +20,7 @@ const OVERFLOW: &str = "(others)";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct AggregationWindow {
-    /// [`LogTime::NEVER`] = no calls yet.
+    /// The time of the first call, or [`LogTime::NEVER`] before it.
     pub(super) started: LogTime,
     pub(super) counts: OrdMap<AggregationKey, CallCount>,
 }
@@ -49,8 +50,8 @@ pub(super) struct CallCount {
 /// Which new kinds of a principal are still within the limits.
 #[derive(Clone, Copy, Debug)]
 pub struct FreeSlots {
-    /// For keys with a resource. They can use only half of the principal's limit. The rest is for new
-    /// methods, so that calls on many resources do not hide calls of other methods.
+    /// For keys with a resource. They can use only half of the principal's limit. The rest is for
+    /// new methods, so that calls on many resources do not hide calls of other methods.
     pub with_resource: bool,
     pub without_resource: bool,
     /// For the key of all further calls.
@@ -68,8 +69,8 @@ impl AggregationKey {
         }
     }
 
-    /// The key under which a call is counted: this one, or the same without the resource. None beyond
-    /// the limits.
+    /// The key under which a call is counted: this one, or the same without the resource. None
+    /// beyond the limits.
     pub fn select(
         self,
         free: FreeSlots,
@@ -115,6 +116,7 @@ impl AggregationWindow {
         if self.counts.is_empty() {
             self.started = now;
         }
+
         let key = AggregationKey { resource: event.resource.clone(), ..AggregationKey::of(&event) };
         let free = self.free_slots(&event.principal);
         if let Some(key) = key.select(free, |key| self.counts.contains_key(key)) {
@@ -125,13 +127,21 @@ impl AggregationWindow {
             self.counts.insert(key, CallCount::default());
             return Some(event);
         }
+
+        self.count_overflow(&event, free);
+        None
+    }
+
+    /// Counts a call whose kind has no room: under its principal if possible, or else under the
+    /// key
+    /// that all principals share.
+    fn count_overflow(&mut self, event: &AuditRecord, free: FreeSlots) {
         let mut key = AggregationKey::overflow(&event.principal);
         if !free.overflow && !self.counts.contains_key(&key) {
             key = AggregationKey::overflow(OVERFLOW);
         }
         let calls = self.counts.entry(key).or_default();
         calls.count = calls.count.saturating_add(event.count);
-        None
     }
 
     fn free_slots(&self, principal: &str) -> FreeSlots {
@@ -140,6 +150,7 @@ impl AggregationWindow {
             let has_room = own < limits::AUDIT_ANONYMOUS_KINDS_MAX;
             return FreeSlots { with_resource: false, without_resource: has_room, overflow: false };
         }
+
         let authenticated =
             self.counts.len() - self.count_kinds(ANONYMOUS) - self.count_kinds(OVERFLOW);
         let has_room = authenticated < limits::AUDIT_AUTHENTICATED_KINDS_MAX;

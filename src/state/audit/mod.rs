@@ -7,7 +7,8 @@
 //! Each successful change has its own record. Rejected calls, commands that change nothing and
 //! repeated reads of a secret are recorded at first and then counted, see `aggregation` and
 //! `command_records`. A change that leaves the chain is kept in the `reserve`, and so is any record
-//! that other principals' records displace. So no caller can delete the records of others by repetition.
+//! that other principals' records displace. So no caller can delete the records of others by
+//! repetition.
 
 mod aggregation;
 pub mod chain;
@@ -83,8 +84,8 @@ impl Retention {
     }
 }
 
-/// The times of the newest records that are neither in the chain nor in the reserve; `NEVER` if none is
-/// missing.
+/// The times of the newest records that are neither in the chain nor in the reserve; `NEVER` if
+/// none is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deletions {
     pub records_until: LogTime,
@@ -247,6 +248,7 @@ impl AuditLog {
                 self.counts.insert(oldest.principal.clone(), own - 1);
             }
 
+            // A principal with more than half of the chain has displaced its own record.
             let is_displaced_by_own = oldest.principal == writer && own > len / 2;
             if is_change(at, &oldest) || (at.has(Feature::AttributedAudit) && !is_displaced_by_own)
             {
@@ -277,19 +279,24 @@ impl AuditLog {
     pub(crate) fn is_consistent(&self) -> bool {
         let first = self.anchor.sequence.saturating_add(1);
         let numbered = self.iter().zip(first..).all(|(record, number)| record.sequence == number);
-        let newest = self.last().sequence.saturating_sub(VERIFIED_LINKS).max(self.anchor.sequence);
-        let mut previous = match newest {
+        let is_reserve_older = self.reserve.before(first).count() == self.reserve.len();
+        numbered && self.are_newest_links_valid() && is_reserve_older
+    }
+
+    /// Verifies the hashes of the last [`VERIFIED_LINKS`] records.
+    fn are_newest_links_valid(&self) -> bool {
+        let start = self.last().sequence.saturating_sub(VERIFIED_LINKS).max(self.anchor.sequence);
+        let mut previous = match start {
             number if number == self.anchor.sequence => Some(self.anchor),
             number => self.get(number).map(|record| ChainLink::of(record)),
         };
-        for number in newest.saturating_add(1)..=self.last().sequence {
+        for number in start.saturating_add(1)..=self.last().sequence {
             previous = match (previous, self.get(number)) {
                 (Some(previous), Some(record)) => previous.verify_next(record).ok(),
                 _ => None,
             };
         }
-        let is_reserve_older = self.reserve.before(first).count() == self.reserve.len();
-        numbered && previous.is_some() && is_reserve_older
+        previous.is_some()
     }
 
     pub fn is_bounded(&self) -> bool {
@@ -357,8 +364,8 @@ pub fn sanitized(call: &ServedCall) -> ServedCall {
     }
 }
 
-/// Records calls that have no log entry of their own. Repeated reads, and repeated successful calls of
-/// unauthenticated callers, are aggregated.
+/// Records calls that have no log entry of their own. Repeated reads, and repeated successful calls
+/// of unauthenticated callers, are aggregated.
 impl ReplicatedCommand for RecordCalls {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -430,10 +437,11 @@ impl ReplicatedCommand for ConfigureAudit {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let default = Retention::default();
-        let or = |given: u64, default: u64| if given == 0 { default } else { given };
+        // Zero in the command selects the default.
+        let or_default = |given: u64, default: u64| if given == 0 { default } else { given };
         state.audit.retention = Retention {
-            records: or(self.records, default.records).min(limits::AUDIT_RECORDS_MAX),
-            seconds: or(self.seconds, default.seconds),
+            records: or_default(self.records, default.records).min(limits::AUDIT_RECORDS_MAX),
+            seconds: or_default(self.seconds, default.seconds),
         };
         Ok(DONE)
     }

@@ -1,3 +1,14 @@
+//! Writes the audit log to a snapshot, and loads it again.
+//!
+//! The *anchor* is the sequence number and hash of the last record that has left the hash chain.
+//! The *reserve* keeps some of the records that have left; a snapshot calls them *displaced*.
+//!
+//! A snapshot has three parts. The anchor comes first, because the others are checked against it:
+//!
+//! 1. `AuditState`, with the anchor, the retention and the aggregation window.
+//! 2. The reserve, oldest first. None of its records is newer than the anchor.
+//! 3. The chain, oldest first. It starts right after the anchor.
+
 use std::sync::Arc;
 
 use muster_log::record::Kind;
@@ -11,7 +22,7 @@ use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
 
 impl AuditLog {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
-        let own = AuditState {
+        let state = AuditState {
             anchor_sequence: self.anchor.sequence,
             anchor_hash: self.anchor.hash.to_vec().into(),
             retention_records: self.retention.records,
@@ -21,11 +32,12 @@ impl AuditLog {
             deleted_until_us: self.deleted.records_until.as_micros(),
             changes_deleted_until_us: self.deleted.changes_until.as_micros(),
         };
-        let records = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
+
+        let chained = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
             .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: false }));
         let reserve = RecordChunks::of(self.reserve.before(u64::MAX).cloned())
             .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: true }));
-        std::iter::once(Kind::Audit(own)).chain(reserve).chain(records)
+        std::iter::once(Kind::Audit(state)).chain(reserve).chain(chained)
     }
 
     pub(crate) fn load_state(&mut self, stored: AuditState) -> Result<(), StateLoadError> {
@@ -43,7 +55,8 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Verifies the hash chain: a broken one means that the snapshot is damaged.
+    /// Loads one chunk of the reserve or the chain. A broken chain means that the snapshot is
+    /// damaged.
     pub(crate) fn load_records(
         &mut self,
         at: AppliedEntry,
@@ -52,6 +65,7 @@ impl AuditLog {
         if stored.are_displaced {
             return self.load_reserve(at, stored.records);
         }
+
         let mut last = self.last();
         for record in stored.records {
             last = last
@@ -64,14 +78,17 @@ impl AuditLog {
         Ok(())
     }
 
+    /// The reserve has gaps, so only the order of its records is checked, and not their hashes.
     fn load_reserve(
         &mut self,
         at: AppliedEntry,
         records: Vec<AuditRecord>,
     ) -> Result<(), StateLoadError> {
         for record in records {
-            let last = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.sequence);
-            if record.sequence <= last || record.sequence > self.anchor.sequence {
+            let previous = self.reserve.before(u64::MAX).next_back();
+            let is_ascending = record.sequence > previous.map_or(0, |previous| previous.sequence);
+            let has_left_chain = record.sequence <= self.anchor.sequence;
+            if !is_ascending || !has_left_chain {
                 return Err(StateLoadError::OrderWrong("displaced audit records"));
             }
             self.reserve.insert(at, Arc::new(record));

@@ -35,8 +35,10 @@ impl ReplicatedCommand for ActivateAuth {
         let enterprise_state = state.enterprise.state(state.time);
         let entry = state.entry();
         let auth = &mut state.auth;
+
         if auth.is_on() {
-            return auth.repeat_activation(entry, self).map(|()| DONE);
+            auth.repeat_activation(entry, self)?;
+            return Ok(DONE);
         }
         if enterprise_state != LicenseState::Active {
             return Err(Rejection {
@@ -46,11 +48,7 @@ impl ReplicatedCommand for ActivateAuth {
         }
         let digest = secret::read("root_token_digest", &self.root_token_digest)?;
 
-        let cluster = Resource::Cluster;
-        auth.bindings.create(cluster.clone());
-        auth.bindings.set(&cluster, principal::ROOT, vec![&roles::CLUSTER_ADMIN]);
-        auth.bindings.set(&cluster, principal::AUTH_SERVER, vec![&roles::CLUSTER_ADMIN]);
-        auth.bindings.set(&cluster, principal::ALL_CLUSTER_USERS, vec![&roles::PROJECT_CREATOR]);
+        bind_initial_roles(auth);
         if !mutant!(ActivateHalf) {
             auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
         }
@@ -61,6 +59,15 @@ impl ReplicatedCommand for ActivateAuth {
         };
         Ok(DONE)
     }
+}
+
+/// Root and the auth server become administrators, and all users may create projects.
+fn bind_initial_roles(auth: &mut AuthState) {
+    let cluster = Resource::Cluster;
+    auth.bindings.create(cluster.clone());
+    auth.bindings.set(&cluster, principal::ROOT, vec![&roles::CLUSTER_ADMIN]);
+    auth.bindings.set(&cluster, principal::AUTH_SERVER, vec![&roles::CLUSTER_ADMIN]);
+    auth.bindings.set(&cluster, principal::ALL_CLUSTER_USERS, vec![&roles::PROJECT_CREATOR]);
 }
 
 /// Turns auth off and deletes its state, including pending logins.

@@ -80,7 +80,8 @@ impl State {
         Ok(principal)
     }
 
-    /// The permission in a denial does not show that one of Muster's own roles would do.
+    /// Adds the least of Muster's own roles that would pass. The denied permission does not show
+    /// it.
     fn with_sufficient_role(&self, mut denial: Rejection, rule: AccessRule) -> Rejection {
         if !self.has(Feature::OnCall) {
             return denial;
@@ -116,9 +117,7 @@ impl State {
             .ok_or_else(|| rejection::new(RejectionKind::TokenUnknown))?;
 
         let now = now.max(self.time);
-
         self.require_license_for(&token.subject, None, now)?;
-
         if token.is_expired(now) {
             return Err(rejection::new(RejectionKind::TokenExpired));
         }
@@ -338,7 +337,8 @@ impl State {
         Ok(self.authorize_caller(Some(caller), need, self.time)?.name().to_owned())
     }
 
-    /// Whether the server refuses all users except administrators, for lack of its own registration.
+    /// Whether the server refuses all users except administrators, for lack of its own
+    /// registration.
     pub fn is_unregistered(&self) -> bool {
         self.auth.is_on() && self.enterprise.license().is_none()
     }

@@ -204,21 +204,7 @@ impl ReplicatedCommand for ModifyMembers {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.auth.require_on()?;
         let groups = &mut state.auth.groups;
-        check_group(&self.group)?;
-        let member_count = self.add.len() + self.remove.len();
-        if member_count > limits::MEMBERS_PER_COMMAND_MAX {
-            return Err(rejection::too_many("members", limits::MEMBERS_PER_COMMAND_MAX));
-        }
-        for name in self.add.iter().chain(&self.remove) {
-            principal::check(name)?;
-        }
-        for name in &self.add {
-            if groups.of(name).count() >= limits::GROUPS_PER_PRINCIPAL_MAX {
-                return Err(rejection::too_many("groups", limits::GROUPS_PER_PRINCIPAL_MAX));
-            }
-        }
-        // Each member can add one principal and one membership.
-        groups.check_capacity(member_count * 2)?;
+        check_members(self, groups)?;
 
         for name in &self.add {
             let source = groups.source(name, &self.group);
@@ -229,6 +215,26 @@ impl ReplicatedCommand for ModifyMembers {
         }
         Ok(DONE)
     }
+}
+
+/// Checks the names in the command, and that its memberships fit the limits.
+fn check_members(command: &ModifyMembers, groups: &GroupMemberships) -> Result<(), Rejection> {
+    check_group(&command.group)?;
+    let member_count = command.add.len() + command.remove.len();
+    if member_count > limits::MEMBERS_PER_COMMAND_MAX {
+        return Err(rejection::too_many("members", limits::MEMBERS_PER_COMMAND_MAX));
+    }
+    for name in command.add.iter().chain(&command.remove) {
+        principal::check(name)?;
+    }
+
+    for name in &command.add {
+        if groups.of(name).count() >= limits::GROUPS_PER_PRINCIPAL_MAX {
+            return Err(rejection::too_many("groups", limits::GROUPS_PER_PRINCIPAL_MAX));
+        }
+    }
+    // Each member can add one principal and one membership.
+    groups.check_capacity(member_count * 2)
 }
 
 fn groups_changed<'a>(

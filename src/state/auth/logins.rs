@@ -38,7 +38,7 @@ pub struct OidcLogin {
     pub pkce_verifier_sealed: bytes::Bytes,
     /// The last instant at which the login is valid.
     pub expires: LogTime,
-    /// Network address of the client; empty = unknown.
+    /// The network address of the client. It is empty if unknown.
     pub address: Arc<str>,
     pub progress: LoginProgress,
 }
@@ -77,6 +77,7 @@ impl OidcLogins {
         self.by_digest.is_empty()
     }
 
+    /// Whether `DeleteExpiredLogins` would delete anything at `now`.
     pub fn has_expired(&self, now: LogTime) -> bool {
         self.by_expiry.get_min().is_some_and(|(expires, _)| *expires < now)
     }
@@ -92,6 +93,22 @@ impl OidcLogins {
             self.unfinished.add(&login.address, login.expires, digest);
         }
         self.by_digest.insert(digest, login);
+    }
+
+    /// Finds room for one more login, and deletes the expired logins if the table is full. If it is
+    /// still full then, returns the unfinished login that the caller must remove.
+    fn find_room(&mut self, now: LogTime, can_replace: bool) -> Result<Option<Digest>, Rejection> {
+        if self.len() >= limits::LOGINS_MAX {
+            self.delete_expired(now);
+        }
+        if self.len() < limits::LOGINS_MAX {
+            return Ok(None);
+        }
+
+        if can_replace && let Some(unfinished) = self.unfinished.replaceable() {
+            return Ok(Some(unfinished));
+        }
+        Err(rejection::too_many("logins", limits::LOGINS_MAX))
     }
 
     fn delete_expired(&mut self, now: LogTime) {
@@ -208,6 +225,7 @@ impl ReplicatedCommand for StartLogin {
         let can_replace = state.has(Feature::ReplacedLogins);
         let now = state.time;
         let logins = &mut state.auth.logins;
+
         let digest = secret::read("login_digest", &self.login_digest)?;
         let nonce = read_nonce(&self.nonce, &self.nonce_digest)?;
         if self.pkce_verifier_sealed.len() > limits::ENCRYPTED_BYTES_MAX {
@@ -217,20 +235,13 @@ impl ReplicatedCommand for StartLogin {
             ));
         }
 
-        if logins.len() >= limits::LOGINS_MAX {
-            logins.delete_expired(now);
-        }
-        let is_full = logins.len() >= limits::LOGINS_MAX;
-        let replaceable_login = if can_replace { logins.unfinished.replaceable() } else { None };
-        if is_full && replaceable_login.is_none() {
-            return Err(rejection::too_many("logins", limits::LOGINS_MAX));
-        }
+        let login_to_replace = logins.find_room(now, can_replace)?;
         if logins.by_digest.contains_key(&digest) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
 
-        if is_full && let Some(replaceable_login) = replaceable_login {
-            logins.remove(&replaceable_login);
+        if let Some(replaced) = login_to_replace {
+            logins.remove(&replaced);
         }
         let address = if can_replace { self.address.as_str() } else { "" };
         let login = OidcLogin {

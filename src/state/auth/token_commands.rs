@@ -1,5 +1,8 @@
-//! The commands that issue tokens to robots and root, and that revoke, delete and restore tokens.
-//! Tokens for users are issued in `user_tokens.rs`.
+//! The commands that issue tokens to robots and root, and that revoke and delete tokens.
+//! Tokens for users are issued in `people/user_tokens.rs`.
+//!
+//! A revoked token is invalid at once. Deleting many tokens takes time, so periodic commands do
+//! that in batches.
 
 use std::time::Duration;
 
@@ -91,7 +94,8 @@ impl ReplicatedCommand for RevokeToken {
     }
 }
 
-/// How many tokens the revoking entry itself deletes. 0 means all of them.
+/// How many tokens the revoking log entry itself deletes; `ForgetRevokedTokens` deletes the rest.
+/// Zero is returned unchanged, and makes `AuthTokens::revoke_subject` delete all of them.
 pub(crate) fn deleted_at_once(requested: u32) -> usize {
     usize::try_from(requested).unwrap_or(limits::DELETED_PER_ENTRY_MAX)
 }
@@ -112,6 +116,7 @@ impl ReplicatedCommand for DeleteExpiredTokens {
     }
 }
 
+/// Deletes a limited number of the tokens that remain after all tokens of a principal were revoked.
 impl ReplicatedCommand for ForgetRevokedTokens {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -135,6 +140,7 @@ fn deletion_limit(requested: u32) -> usize {
     }
 }
 
+/// Replaces all tokens of root with one token, which may be one of the current ones.
 impl ReplicatedCommand for RotateRootToken {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRotateRootToken);
 
@@ -147,6 +153,7 @@ impl ReplicatedCommand for RotateRootToken {
         let configured = configured_root_token(self, entry)?;
         let auth = &mut state.auth;
         let digest = secret::read("token_digest", &self.token_digest)?;
+
         let is_root_token =
             auth.tokens.get(&digest).is_some_and(|token| *token.subject == *principal::ROOT);
         if !is_root_token && auth.tokens.get_stored(&digest).is_some() {
@@ -154,6 +161,8 @@ impl ReplicatedCommand for RotateRootToken {
         }
         auth.require_on()?;
 
+        // The new token may already be a root token. `insert` needs a digest that is not stored,
+        // and `revoke_subject` may defer deletions, so this call deletes that token first.
         auth.tokens.revoke(&digest, entry.index);
         auth.tokens.revoke_subject(principal::ROOT, entry.index, deleted_at_once(self.at_once));
         if let Some(configured) = configured {

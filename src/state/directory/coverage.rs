@@ -1,5 +1,8 @@
-//! Whose access a directory would not end. `muster directory describe`, the console, `doctor` and the
-//! incidents all show this one list.
+//! Whose access a directory would not end. `muster directory describe`, the console, `doctor` and
+//! the incidents all show this one list.
+//!
+//! Each item of the list is a *gap*. A *fault* is a gap that opens an incident. A *leaver* is a
+//! user whom the directory has removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,10 +19,12 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{current_address, held_addresses, last_login};
 use crate::{LogTime, limits};
 
-/// Some providers send only changes, and a small team may have none for weeks.
+/// Days without a SCIM request before that is a gap. Some providers send only changes, and a small
+/// team may have none for weeks.
 pub const SILENT_DAYS: u64 = 30;
 
-/// For this time after a change of a user's groups, the report of a cluster may have the earlier ones.
+/// For this time after a change of a user's groups, the report of a cluster may have the earlier
+/// ones.
 const REPORT_AGE_MAX: Duration = Duration::from_mins(65);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +142,8 @@ impl DirectoryView<'_> {
         addresses.map(|address| address.email.clone()).collect()
     }
 
-    /// A directory can take only those groups from an account that the account has.
+    /// The memberships that clusters report and no account has. A directory can take only those
+    /// groups from an account that the account has.
     fn unknown_memberships(
         self,
         connector: &str,
@@ -166,15 +172,11 @@ impl DirectoryView<'_> {
         memberships
     }
 
+    /// The accounts, groups and memberships that logins have given, and that the SCIM table lacks.
     fn scim_gaps(self, connector: &str, names: &GroupNames, reported: &Reported) -> Vec<Gap> {
         let table = self.scim_table(connector);
         let with_roles = self.groups_with_roles(reported);
-        let mut groups_by_claim: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        for group in table.all(ScimKind::Group) {
-            for claim in names.claims_of(group) {
-                groups_by_claim.entry(claim).or_default().push(group.id);
-            }
-        }
+        let groups_by_claim = group_ids_by_claim(&table, names);
 
         let mut unmatched_accounts = Vec::new();
         let mut unmatched_groups = BTreeSet::new();
@@ -194,7 +196,9 @@ impl DirectoryView<'_> {
                     continue;
                 }
                 match groups_by_claim.get(&case::fold(group)) {
-                    None => drop(unmatched_groups.insert(group.clone())),
+                    None => {
+                        unmatched_groups.insert(group.clone());
+                    }
                     Some(ids) if ids.iter().any(|id| table.is_member(*id, user.id)) => {}
                     Some(_) => unlisted_members.push(format!("{address} in {group}")),
                 }
@@ -220,7 +224,7 @@ impl DirectoryView<'_> {
 }
 
 impl DirectoryHandler<'_> {
-    /// Runs for an account that a limit has deleted.
+    /// Records that a limit has deleted an account, if its user may still have tokens.
     pub(crate) fn note_displaced(&mut self, account: &Account) {
         let connector = AccountRef::of_row(account).connector;
         let last_login = last_login(account).max(account.cluster_login().unwrap_or(LogTime::NEVER));
@@ -232,6 +236,17 @@ impl DirectoryHandler<'_> {
             self.directories.of_mut(connector).status.set_displaced(self.entry.time);
         }
     }
+}
+
+/// The IDs of the SCIM groups, by each case-folded name under which a login may give them.
+fn group_ids_by_claim(table: &ScimTable, names: &GroupNames) -> BTreeMap<String, Vec<u64>> {
+    let mut groups_by_claim: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for group in table.all(ScimKind::Group) {
+        for claim in names.claims_of(group) {
+            groups_by_claim.entry(claim).or_default().push(group.id);
+        }
+    }
+    groups_by_claim
 }
 
 fn active_user<'t>(table: &'t ScimTable, account: &Account) -> Option<&'t ScimResource> {

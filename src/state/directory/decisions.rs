@@ -1,4 +1,8 @@
 //! What the leader and an operator decide about the removals that the brake holds.
+//!
+//! The *brake* delays mass removals, see `brake`. A *hold* records a reason for which removals
+//! wait. The leader stores the holds with `ReviewDirectory`, and an operator approves or discards
+//! the removals with `DecideRemovals`. A decision without a reason concerns all reasons.
 
 use muster_log::{
     AuditRecord, DecideRemovals, Finding, Hold, Rejection, RejectionKind, ReviewDirectory, reply,
@@ -32,8 +36,8 @@ pub fn version<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> String {
 }
 
 impl DirectoryView<'_> {
-    /// The parts of the pending removals that a decision concerns. The state cannot know which of them the
-    /// brake holds, but the leader carries out all others within a second.
+    /// The parts of the pending removals that a decision concerns. The state cannot know which of
+    /// them the brake holds, but the leader carries out all others within a second.
     fn findings_to_decide(self, decision: &DecideRemovals) -> Vec<Finding> {
         let connector = decision.connector_id.as_str();
         let only = decision.reason.as_ref().map(Reason::from_message);
@@ -52,6 +56,7 @@ impl DirectoryView<'_> {
 }
 
 impl DirectoryHandler<'_> {
+    /// Approves or discards an account's pending removal, or the part with the decision's reason.
     fn decide_about(&mut self, user_id: &str, decision: &DecideRemovals) {
         let connector = decision.connector_id.as_str();
         let finding = self.directory_view().pending_finding(AccountRef { connector, user_id });
@@ -61,7 +66,9 @@ impl DirectoryHandler<'_> {
         match (&decision.reason, decision.approves) {
             (None, true) => removal.is_approved = true,
             (Some(reason), true) => removal.approved.push(reason.clone()),
-            (None, false) => drop(pending.remove(user_id)),
+            (None, false) => {
+                pending.remove(user_id);
+            }
             (Some(reason), false) => {
                 let mut others = Reason::all_of(&finding);
                 others.remove(&Reason::from_message(reason));
@@ -111,8 +118,8 @@ impl ReplicatedCommand for DecideRemovals {
             let now = state.time;
             let status = &mut state.directories.of_mut(&self.connector_id).status;
             status.set_approved(now);
-            // The holds end now and not with the leader's next review. A leaver who arrived in between
-            // would be held, and would keep the hold alive for all later ones.
+            // The holds end now and not with the leader's next review. A leaver who arrived in
+            // between would be held, and would keep the hold alive for all later ones.
             match &self.reason {
                 Some(_) => status.holds.retain(|hold| hold.reason != self.reason),
                 None => status.holds.clear(),
@@ -127,9 +134,10 @@ impl DirectoryView<'_> {
     pub fn is_new_review(self, review: &ReviewDirectory) -> bool {
         let status = self.directory_status(&review.connector_id);
         let recorded = status.holds.iter().filter_map(|hold| hold.reason.as_ref());
+        let have_holds_changed = !recorded.eq(&review.held);
         let is_outdated = status.reviewed_version != review.connector_version;
         status.is_followed != review.is_followed
-            || !recorded.eq(&review.held)
+            || have_holds_changed
             || (is_outdated && !review.held.is_empty())
     }
 }
@@ -168,7 +176,7 @@ impl ReplicatedCommand for ReviewDirectory {
     }
 }
 
-/// A reason that was held before keeps its time.
+/// Stores the holds of a review. A reason that was held before keeps its time.
 fn replace_holds(status: &mut muster_log::DirectoryStatus, review: &ReviewDirectory, now: LogTime) {
     let earlier = std::mem::take(&mut status.holds);
     for reason in &review.held {

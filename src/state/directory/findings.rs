@@ -1,4 +1,8 @@
 //! Turns what a directory says about an account into a pending removal, or into the user's return.
+//!
+//! A *finding* says that an account is *absent* from its directory, or has lost groups. It is
+//! stored as a *pending removal* until the leader carries it out, which the `brake` may delay. A
+//! *round* is one check of a directory by the leader, and can take several commands.
 
 use muster_log::{
     Absence, Account, AccountSample, DirectoryServer, DirectoryStatus, Finding, PastRemoval,
@@ -117,9 +121,9 @@ impl DirectoryHandler<'_> {
         finding.lost_groups = removed_groups.cloned().collect();
 
         let is_void = is_absent(account) || !ends_access(&finding);
-        if !Reason::all_of(&self.directory_view().pending_finding(key))
-            .is_subset(&Reason::all_of(&finding))
-        {
+        let pending = self.directory_view().pending_finding(key);
+        let keeps_all_reasons = Reason::all_of(&pending).is_subset(&Reason::all_of(&finding));
+        if !keeps_all_reasons {
             self.note_repair(connector);
         }
         if is_void {
@@ -151,17 +155,16 @@ impl DirectoryHandler<'_> {
 
     /// Runs when the directory takes a removal back.
     pub(super) fn note_repair(&mut self, connector: &str) {
-        if self
-            .directory_view()
-            .directory(connector)
-            .is_some_and(|directory| !directory.status.holds.is_empty())
-        {
+        let directory = self.directory_view().directory(connector);
+        let has_holds = directory.is_some_and(|directory| !directory.status.holds.is_empty());
+        if has_holds {
             self.directories.of_mut(connector).status.set_repaired(self.entry.time);
         }
     }
 
-    /// Keeps the groups in an account's pending removal, although the account is about to get claims of
-    /// this time. That is right if the claims were `requested` before the removal was found.
+    /// Keeps the groups in an account's pending removal, although the account is about to get
+    /// claims of this time. That is right if the claims were `requested` before the removal was
+    /// found.
     pub(crate) fn keep_lost_groups(&mut self, key: AccountRef<'_>, requested: LogTime) {
         if !self.entry.has(Feature::DirectoryCoverage) {
             return;
@@ -191,36 +194,12 @@ impl ReplicatedCommand for RecordFindings {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        state.require(Feature::Directories)?;
+        check_findings(self, state)?;
+
         let connector = self.connector_id.as_str();
-        state.directory_view().require_connector_version(connector, self.connector_version)?;
-        if !self.entry_changes.is_empty() {
-            state.require(Feature::DirectoryCoverage)?;
-        }
-        if self.entry_changes.len() > limits::ENTRY_CHANGES_PER_COMMAND_MAX {
-            return Err(rejection::too_many("entries", limits::ENTRY_CHANGES_PER_COMMAND_MAX));
-        }
-        if self.findings.len() + self.replicated.len() > limits::FINDINGS_PER_COMMAND_MAX {
-            return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
-        }
-
         let asked = self.asked();
-        let source = Source::Search { asked, connector_version: self.connector_version };
         for finding in &self.findings {
-            let key = AccountRef { connector, user_id: &finding.user_id };
-            let Some(account) = state.directory_view().account_unchanged_since(key, asked) else {
-                continue;
-            };
-            let lacks_evidence = finding.absence() != Absence::None && !is_certain(finding);
-            if account.is_reported && !is_absent(account) && lacks_evidence {
-                state.directory_handler().forget_reported_account(key);
-                continue;
-            }
-
-            if finding.absence() == Absence::None {
-                state.directory_handler().readmit(key);
-            }
-            state.directory_handler().set_pending(connector, finding.clone(), source);
+            record_finding(self, state, finding);
         }
         for change in &self.entry_changes {
             let key = AccountRef { connector, user_id: &change.user_id };
@@ -228,15 +207,8 @@ impl ReplicatedCommand for RecordFindings {
                 state.directory_handler().follow_entry(connector, change);
             }
         }
-
         for user_id in &self.replicated {
-            let key = AccountRef { connector, user_id };
-            if let Some(mut account) =
-                state.directory_view().account_unchanged_since(key, asked).cloned()
-            {
-                account.gained_at_server.clear();
-                state.identity.sign_ins.accounts.set(account);
-            }
+            mark_replicated(state, AccountRef { connector, user_id }, asked);
         }
 
         let entry = state.entry();
@@ -250,15 +222,61 @@ impl ReplicatedCommand for RecordFindings {
     }
 }
 
+fn check_findings(command: &RecordFindings, state: &State) -> Result<(), Rejection> {
+    state.require(Feature::Directories)?;
+    let connector = command.connector_id.as_str();
+    state.directory_view().require_connector_version(connector, command.connector_version)?;
+    if !command.entry_changes.is_empty() {
+        state.require(Feature::DirectoryCoverage)?;
+    }
+    if command.entry_changes.len() > limits::ENTRY_CHANGES_PER_COMMAND_MAX {
+        return Err(rejection::too_many("entries", limits::ENTRY_CHANGES_PER_COMMAND_MAX));
+    }
+    if command.findings.len() + command.replicated.len() > limits::FINDINGS_PER_COMMAND_MAX {
+        return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
+    }
+
+    Ok(())
+}
+
+/// Applies one finding of a search, unless its account has changed since the search began.
+fn record_finding(command: &RecordFindings, state: &mut State, finding: &Finding) {
+    let connector = command.connector_id.as_str();
+    let asked = command.asked();
+    let key = AccountRef { connector, user_id: &finding.user_id };
+    let Some(account) = state.directory_view().account_unchanged_since(key, asked) else { return };
+
+    let lacks_evidence = finding.absence() != Absence::None && !is_certain(finding);
+    if account.is_reported && !is_absent(account) && lacks_evidence {
+        state.directory_handler().forget_reported_account(key);
+        return;
+    }
+
+    if finding.absence() == Absence::None {
+        state.directory_handler().readmit(key);
+    }
+    let source = Source::Search { asked, connector_version: command.connector_version };
+    state.directory_handler().set_pending(connector, finding.clone(), source);
+}
+
+/// Records that what the account has gained is no longer known to only one directory server.
+fn mark_replicated(state: &mut State, key: AccountRef<'_>, asked: LogTime) {
+    if let Some(mut account) = state.directory_view().account_unchanged_since(key, asked).cloned() {
+        account.gained_at_server.clear();
+        state.identity.sign_ins.accounts.set(account);
+    }
+}
+
 impl<'a> DirectoryView<'a> {
-    /// None if a login or a removal has changed the account since the directory was `asked`, so that the
-    /// answer may be outdated. Such a removal can come from the round of another leader.
+    /// None if a login or a removal has changed the account since the directory was `asked`, so
+    /// that the answer may be outdated. Such a removal can come from the round of another leader.
     fn account_unchanged_since(self, key: AccountRef<'_>, asked: LogTime) -> Option<&'a Account> {
         let account = self.accounts().stored_account(key)?;
         if last_login(account).max(last_removed(account)) > asked { None } else { Some(account) }
     }
 }
 
+/// Records which server has answered, and which entries do not show whether they are disabled.
 fn note_coverage(
     status: &mut DirectoryStatus,
     result: &RoundResult,

@@ -1,12 +1,13 @@
-//! A server of an LDAP directory may lag behind the one that answered before it. It would then seem to
-//! undo what Muster has learned recently: a leaver would return, and a newcomer would vanish.
+//! A server of an LDAP directory may lag behind the one that answered before it. It would then seem
+//! to undo what Muster has learned recently: a leaver would return, and a newcomer would vanish.
 //!
-//! So after a *switch* to another server, a finding waits if it contradicts a recent *fact*, which is a
-//! removal or a gain of the account. It waits until the first server is back, or until the fact is so old
-//! that all servers have it.
+//! So after a *switch* to another server, a finding waits if it contradicts a recent *fact*, which
+//! is a removal or a gain of the account. It waits until the first server is back, or until the
+//! fact is so old that all servers have it.
 //!
-//! Without any switch, a login at another replica may have used another server than the leader does. A
-//! finding that contradicts such a login waits until the leader's server has caught up with it.
+//! Without any switch, a login at another replica may have used another server than the leader
+//! does. A finding that contradicts such a login waits until the leader's server has caught up with
+//! it.
 
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ use muster_log::{Absence, Account, DirectoryServer, DirectoryStatus, Finding};
 use super::findings::{ends_access, is_absent, is_certain, last_removed};
 use crate::LogTime;
 
-/// Twice the time after which Active Directory replicates between sites by default.
+/// The longest lag that is assumed: twice the time after which Active Directory replicates between
+/// sites by default.
 pub const LAG_MAX: Duration = Duration::from_hours(6);
 
 /// After its return, the first server gets this time to fetch what it has missed.
 const CATCH_UP_TIME: Duration = Duration::from_mins(10);
 
-/// LDAP has whole seconds, and another clock.
+/// The tolerance for the times of LDAP entries, which have whole seconds and another clock.
 const CLOCK_SLACK: Duration = Duration::from_secs(2);
 
 /// Records the server that has answered.
@@ -35,7 +37,8 @@ pub(super) fn note_server(status: &mut DirectoryStatus, server: &DirectoryServer
     }
 }
 
-/// Whether a finding ends access, and may describe the directory as it was before the account's last gain.
+/// Whether a finding ends access, and may describe the directory as it was before the account's
+/// last gain.
 pub fn may_predate_gain(
     account: &Account,
     finding: &Finding,
@@ -62,8 +65,8 @@ impl LagGuard {
         LagGuard { status, is_first: server.is_first, now }
     }
 
-    /// Whether the finding may only show that the server lags. `entry_changed` is when the server last
-    /// changed the user's entry, if it tells.
+    /// Whether the finding may only show that the server lags. `entry_changed` is when the server
+    /// last changed the user's entry, if it tells.
     pub fn may_be_stale(
         &self,
         account: &Account,
@@ -77,7 +80,8 @@ impl LagGuard {
         may_predate_gain(account, finding, entry_changed) && self.may_lack(account.gained())
     }
 
-    /// Whether another server has reported the account's last gain, which this one has not shown yet.
+    /// Whether another server has reported the account's last gain, which this one has not shown
+    /// yet.
     pub fn awaits_replication(&self, account: &Account) -> bool {
         let is_recent = self.now <= account.gained() + LAG_MAX;
         let source = &account.gained_at_server;

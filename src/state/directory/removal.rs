@@ -1,4 +1,7 @@
 //! Ends the access that a directory has withdrawn, and readmits a user who has returned.
+//!
+//! A pending removal can have several *reasons*, such as one for each lost group. The command lists
+//! those that the brake *holds*; the others are *due*.
 
 use muster_log::{
     Absence, Account, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply,
@@ -44,34 +47,39 @@ impl ReplicatedCommand for RemoveAccess {
         let held: Reasons = self.held.iter().map(Reason::from_message).collect();
         for user_id in &self.user_ids {
             let key = AccountRef { connector: &self.connector_id, user_id };
-            let Some(removal) = state.directory_view().pending_removal(key) else { continue };
-            // A removal that has changed since the leader's review has not passed the brake.
-            if removal.index > self.reviewed_index {
-                continue;
-            }
-
-            let finding = state.directory_view().pending_finding(key);
-            let kept = kept_reasons(removal, &finding, &held);
-            let due = part_of(&finding, &(&Reason::all_of(&finding) - &kept));
-            let past_removal = PastRemoval {
-                counts_for_brake: !waiting_reasons(removal, &due).is_empty(),
-                finding: Some(due.clone()),
-                ..PastRemoval::default()
-            }
-            .with_removed(state.time);
-
-            let pending = &mut state.directories.of_mut(key.connector).pending;
-            if kept.is_empty() {
-                pending.remove(user_id);
-            } else if let Some(removal) = pending.get_mut(user_id) {
-                removal.finding = Some(part_of(&finding, &kept));
-                removal.approved.clear();
-            }
-            if ends_access(&due) {
-                state.directory_handler().carry_out_removal(key, &due, past_removal);
-            }
+            remove_due_access(state, key, &held, self.reviewed_index);
         }
         Ok(DONE)
+    }
+}
+
+/// Carries out the part of an account's pending removal that is due. The rest stays pending.
+fn remove_due_access(state: &mut State, key: AccountRef<'_>, held: &Reasons, reviewed_index: u64) {
+    let Some(removal) = state.directory_view().pending_removal(key) else { return };
+    // A removal that has changed since the leader's review has not passed the brake.
+    if removal.index > reviewed_index {
+        return;
+    }
+
+    let finding = state.directory_view().pending_finding(key);
+    let kept = kept_reasons(removal, &finding, held);
+    let due = part_of(&finding, &(&Reason::all_of(&finding) - &kept));
+    let past_removal = PastRemoval {
+        counts_for_brake: !waiting_reasons(removal, &due).is_empty(),
+        finding: Some(due.clone()),
+        ..PastRemoval::default()
+    }
+    .with_removed(state.time);
+
+    let pending = &mut state.directories.of_mut(key.connector).pending;
+    if kept.is_empty() {
+        pending.remove(key.user_id);
+    } else if let Some(removal) = pending.get_mut(key.user_id) {
+        removal.finding = Some(part_of(&finding, &kept));
+        removal.approved.clear();
+    }
+    if ends_access(&due) {
+        state.directory_handler().carry_out_removal(key, &due, past_removal);
     }
 }
 

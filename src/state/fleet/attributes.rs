@@ -13,9 +13,9 @@ use crate::{limits, selector};
 /// The attributes of a cluster that operators set. Clusters with the same ones may share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
-    /// Empty = none.
+    /// Empty if it is not set.
     pub region: Arc<str>,
-    /// Empty = none.
+    /// Empty if it is not set.
     pub tier: Arc<str>,
     pub labels: BTreeMap<String, String>,
     /// The expected time between two heartbeats in milliseconds; 0 = learned from the heartbeats.
@@ -30,7 +30,7 @@ pub struct Attributes {
     /// The names of the planned silences that have the ID of the cluster.
     pub planned_silences: BTreeSet<String>,
     pub muted: bool,
-    /// When the muting ends by itself.
+    /// When the muting ends by itself, or [`LogTime::NEVER`] if it does not.
     pub muted_until: LogTime,
     pub mute_reason: String,
 }
@@ -38,7 +38,7 @@ pub struct Attributes {
 /// What the agent of a cluster reports with its heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Empty = none.
+    /// Empty if it is not set.
     pub region: Arc<str>,
     pub labels: BTreeMap<String, String>,
     /// Milliseconds between two heartbeats; 0 = unknown.

@@ -1,4 +1,8 @@
 //! The secrets with which heartbeats of a cluster are accepted.
+//!
+//! A cluster has the *current* secret of pachd, and may have one for its *agent*. A replaced secret
+//! stays valid for a while as the *previous* one. A *retired* secret is rejected, but still
+//! recognized.
 
 use std::time::Duration;
 
@@ -79,6 +83,7 @@ impl Cluster {
         if secret::is_same(&self.secret, &secret) {
             return;
         }
+
         let previous = PreviousSecret {
             secret: std::mem::replace(&mut self.secret, secret),
             valid_until: entry.time + limits::PREVIOUS_SECRET_LIFETIME_MAX,
@@ -95,7 +100,8 @@ impl Cluster {
         });
     }
 
-    /// Whether it is the secret of pachd, and not one that someone has set, but pachd has never used.
+    /// Whether it is the secret of pachd, and not one that someone has set, but pachd has never
+    /// used.
     pub(crate) fn is_established_secret(&self, secret: &Digest) -> bool {
         let is_settled = |other: &OtherSecrets| other.previous.is_none() && other.retired.is_none();
         secret::is_same(&self.secret, secret)
@@ -132,12 +138,13 @@ impl Cluster {
     /// After an accepted heartbeat: the first use of a new secret ends the previous one.
     pub(crate) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
         let Some(other) = &self.other_secrets else { return };
-        if !secret::is_same(&self.secret, secret)
-            || (by_agent && is_secret(other.agent, secret))
-            || other.previous.is_some_and(|it| it.is_held(now))
-        {
+        let is_current = secret::is_same(&self.secret, secret);
+        let is_agents_own = by_agent && is_secret(other.agent, secret);
+        let is_rotating = other.previous.is_some_and(|previous| previous.is_held(now));
+        if !is_current || is_agents_own || is_rotating {
             return;
         }
+
         self.change_other_secrets(|other| {
             if by_agent {
                 other.retire_previous();

@@ -40,6 +40,7 @@ pub enum Times {
 pub struct Occurrence {
     pub start: LogTime,
     pub end: LogTime,
+    /// Whether the silence is before its start, or between two occurrences.
     pub is_waiting: bool,
 }
 
@@ -114,7 +115,12 @@ impl Silence {
 
     /// The name for people. A silence without one goes by the ID of its cluster.
     pub fn shown_name(&self) -> &str {
-        self.ids().first().filter(|_| self.name.is_empty()).unwrap_or(&self.name)
+        if self.name.is_empty()
+            && let Some(id) = self.ids().first()
+        {
+            return id;
+        }
+        &self.name
     }
 
     /// The selector or the IDs; empty for all clusters.

@@ -140,7 +140,8 @@ impl<'a> Accounts<'a> {
     /// The groups that the identity provider last gave an account, if that is known.
     pub fn newest_groups(self, account: AccountRef<'_>) -> Option<&'a [String]> {
         let account = self.stored_account(account)?;
-        (account.claimed().is_some()).then_some(&account.groups)
+        let are_groups_known = account.claimed().is_some();
+        if are_groups_known { Some(account.groups.as_slice()) } else { None }
     }
 
     /// Rejects the stored claims of a grant if the account has been refused since, or if its

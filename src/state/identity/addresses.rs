@@ -110,6 +110,7 @@ impl<'a> Accounts<'a> {
     }
 }
 
+/// Whether the account has had this address, and now has another one.
 pub(crate) fn has_given_up(account: &Account, email: &str) -> bool {
     let is_current =
         current_address(account).is_some_and(|it| UserName::are_same(&it.email, email));

@@ -1,6 +1,5 @@
 //! What the identity provider stores: settings, connectors, OIDC clients, signing keys, accounts,
 //! authorization codes, refresh tokens and browser sessions.
-//!
 
 pub mod accounts;
 pub mod addresses;
@@ -149,8 +148,9 @@ impl IdentityState {
         self.revoked_grants.insert(grant_id, now + limits::ACCESS_TOKEN_LIFETIME);
     }
 
-    /// Deletes codes, refresh tokens and all records of logins except accounts and enrollments. A restore with
-    /// `drop_tokens` does this, so that credentials revoked after the backup are not valid again.
+    /// Deletes codes, refresh tokens and all records of logins except accounts and enrollments. A
+    /// restore with `drop_tokens` does this, so that credentials revoked after the backup are not
+    /// valid again.
     pub(super) fn delete_sessions(&mut self) {
         self.codes = AuthorizationCodes::default();
         self.refresh_tokens = RefreshTokens::default();

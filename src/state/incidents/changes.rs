@@ -63,13 +63,7 @@ impl IncidentHandler<'_> {
         start: Start<'_>,
     ) {
         let Start { cluster, has_new_trouble, shared_page } = start;
-        let open = self.incidents.find_open(kind, subject);
-        if let Some(incident) = open
-            && incident.severity() > event.severity()
-        {
-            let end = closure(incident, "downgraded", "a less severe incident replaces it");
-            self.resolve(kind, subject, end);
-        }
+        self.close_if_more_severe(kind, subject, event.severity());
 
         let inherited = cluster.and_then(|it| self.inherited_acknowledgement(kind, &event, it));
         let (id, change) = if let Some(incident) = self.incidents.find_open(kind, subject) {
@@ -79,6 +73,7 @@ impl IncidentHandler<'_> {
             (id, IncidentChange::Opened)
         };
 
+        // If the page stays empty, `add_update` chooses a new one.
         let page =
             match self.incidents.get(id).and_then(|it| page_with_severity(it, event.severity)) {
                 Some(own) if !has_new_trouble => own.to_owned(),
@@ -90,6 +85,18 @@ impl IncidentHandler<'_> {
             self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
         self.incidents.unrouted.push_back(id);
+    }
+
+    /// Closes the open incident if it is above `severity`, because the severity of an incident
+    /// never decreases.
+    fn close_if_more_severe(&mut self, kind: IncidentKind, subject: &str, severity: Severity) {
+        let open = self.incidents.find_open(kind, subject);
+        if let Some(incident) = open
+            && incident.severity() > severity
+        {
+            let end = closure(incident, "downgraded", "a less severe incident replaces it");
+            self.resolve(kind, subject, end);
+        }
     }
 
     /// Stores a new incident without updates, and returns its ID.
@@ -223,8 +230,8 @@ fn update_of(change: IncidentChange) -> IncidentUpdate {
     IncidentUpdate { change: change.into(), ..IncidentUpdate::default() }
 }
 
-/// Whether an incident was about the component of this problem. Without a problem, or for an incident of
-/// an earlier feature level, that is assumed.
+/// Whether an incident was about the component of this problem. Without a problem, or for an
+/// incident of an earlier feature level, that is assumed.
 fn has_trouble(incident: &Incident, problem: &str) -> bool {
     let Some(component) = Component::of_problem(problem) else { return true };
     let mut known = incident.troubles.iter().filter_map(|name| Component::named(name));

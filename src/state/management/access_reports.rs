@@ -1,7 +1,8 @@
 //! Stores who has access to each cluster, as its agent has read that from pachd.
 //!
 //! A report arrives in *parts*, so that no entry of the log is large. The last part replaces the
-//! previous report. The parts stay encoded, because no rule reads them and that form is the smallest.
+//! previous report. The parts stay encoded, because no rule reads them and that form is the
+//! smallest.
 
 use std::sync::{Arc, OnceLock};
 
@@ -52,7 +53,8 @@ impl AccessReport {
         all
     }
 
-    /// The report as if the cluster had only these principals. The cost follows their own bindings.
+    /// The report as if the cluster had only these principals. The cost depends only on their
+    /// bindings.
     pub fn facts_of<'a>(&self, principals: impl IntoIterator<Item = &'a str>) -> AccessFacts {
         self.index.get_or_init(|| AccessIndex::new(self.facts())).facts_of(principals)
     }
@@ -74,7 +76,7 @@ impl AccessReports {
     }
 
     /// The parts that `part` continues, or none if these have not arrived.
-    fn before(&self, part: &AccessPart) -> Option<AccessReport> {
+    fn parts_before(&self, part: &AccessPart) -> Option<AccessReport> {
         if part.index == 0 {
             return Some(AccessReport::default());
         }
@@ -83,8 +85,9 @@ impl AccessReports {
         if is_next && report.digest() == part.digest { Some(report.clone()) } else { None }
     }
 
+    /// Appends a part to its report. A part that arrives out of order is ignored.
     pub(super) fn add(&mut self, part: AccessPart) {
-        let Some(mut report) = self.before(&part) else { return };
+        let Some(mut report) = self.parts_before(&part) else { return };
         let cluster = part.cluster.clone();
         let is_last = part.is_last;
         report.parts.push(Arc::new(part));
@@ -111,13 +114,15 @@ impl AccessReports {
 }
 
 impl Agents<'_> {
-    /// The bytes that the report of each cluster may have. All have the same share, so that no cluster
-    /// takes the room of another one.
+    /// The bytes that the report of each cluster may have. All have the same share, so that no
+    /// cluster takes the room of another one.
     fn access_share(self) -> usize {
         let clusters = self.management.clusters.count().max(1);
         (limits::ACCESS_REPORTS_BYTES_MAX / clusters).min(limits::ACCESS_REPORT_BYTES_MAX)
     }
 
+    /// Tells an agent which report is stored, and how large the next may be. The digest is 0 if no
+    /// report is stored.
     pub(super) fn access_request(self, id: &str) -> Option<AccessRequest> {
         if !self.entry.has(Feature::AccessReports) {
             return None;
@@ -149,7 +154,7 @@ impl ReplicatedCommand for SubmitAccess {
         }
 
         limits::check_size("part", part.facts.len(), ACCESS_PART_BYTES_MAX)?;
-        let Some(earlier) = state.management.access_reports.before(&part) else {
+        let Some(earlier) = state.management.access_reports.parts_before(&part) else {
             return Err(invalid("index", "the earlier parts of this report have not arrived"));
         };
         limits::check_size(

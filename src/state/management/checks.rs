@@ -15,7 +15,7 @@ use muster_types::sync_report::ROLE_RETURNED;
 use muster_types::v1::DriftKind;
 
 use super::conditions::{ConditionOutcome, applied_locks};
-use super::reports::stored_form;
+use super::stored_report::stored_form;
 use super::{Agents, policies};
 use crate::LogTime;
 use crate::fleet::Cluster;
@@ -255,7 +255,8 @@ impl<'a> Checks<'a> {
         )
     }
 
-    /// Looks for signs of another identity provider in what this server itself knows of the cluster.
+    /// Looks for signs of another identity provider in what this server itself knows of the
+    /// cluster.
     fn login_without_observation(&self) -> Check {
         let client = self.cluster.client_id();
         if !client.is_empty() {
@@ -400,9 +401,10 @@ impl<'a> Checks<'a> {
         require_no_problem(&self.report.observation.as_ref().ok_or(NOT_OBSERVED)?.settings_problem)
     }
 
-    /// Fails if pachd has `Refused` a change of a role, if a withdrawn role has come back, or if the
-    /// agent of an earlier release has `Kept` the last administrator after its policy ended. Other drift
-    /// is no failure. For example, a role stays on purpose if the agent has not bound it itself.
+    /// Fails if pachd has `Refused` a change of a role, if a withdrawn role has come back, or if
+    /// the agent of an earlier release has `Kept` the last administrator after its policy ended.
+    /// Other drift is no failure. For example, a role stays on purpose if the agent has not bound
+    /// it itself.
     fn roles(&self) -> Check {
         self.require_admin_access()?;
         let failing_kinds = [DriftKind::Refused, DriftKind::Kept].map(i32::from);

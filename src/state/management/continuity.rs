@@ -7,8 +7,8 @@
 use muster_log::{ClusterObservation, ManagedCluster};
 use muster_types::v1::IssuerChange;
 
-use super::reports::stored_form;
 use super::rotation::agent_name;
+use super::stored_report::stored_form;
 use super::{AgentHandler, Agents};
 use crate::LogTime;
 use crate::level::Feature;

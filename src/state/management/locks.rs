@@ -2,8 +2,7 @@
 //!
 //! - A lock is *named after* one principal, `user:EMAIL`, which is its field `user`.
 //! - Its `spellings` are the person's further principals: the same address in another case, and
-//!   their other addresses. Agents revoke the tokens of all of these, and
-//!   Muster refuses them too.
+//!   their other addresses. Agents revoke the tokens of all of these, and Muster refuses them too.
 //! - Its `accounts` are the person's IDs at connectors, which are refused with any address.
 //! - A lock is *active* until it is unlocked. An *ended* lock stays in the table, for the agents
 //!   that have not fetched it yet.

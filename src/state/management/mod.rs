@@ -1,9 +1,9 @@
 //! Central management of clusters: enrollment, access policies, locks of users, changes of their
-//! groups, the delivery of the license, and the rotation of secrets. Agents fetch what concerns their
-//! cluster, see [`sync`].
+//! groups, the delivery of the license, and the rotation of secrets. Agents fetch what concerns
+//! their cluster, see [`sync`].
 //!
-//! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
-//! it is unique. Log time never decreases, not even by a restore.
+//! Each change that agents must learn gets a *revision*: its log time, increased if necessary so
+//! that it is unique. Log time never decreases, not even by a restore.
 
 mod access_index;
 pub mod access_reports;
@@ -23,6 +23,7 @@ pub mod restores;
 mod rollbacks;
 pub(crate) mod rotation;
 pub mod sign_outs;
+mod stored_report;
 pub mod sync;
 pub mod users;
 

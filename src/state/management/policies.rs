@@ -1,4 +1,8 @@
 //! Access policies, which give principals roles in all clusters that a selector matches.
+//!
+//! An empty selector matches all clusters, and an empty project means the whole cluster. A
+//! *temporary* policy has an end, after which `EndPolicies` deletes it. Agents compare the
+//! [`version`] of their policies to notice a change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -188,8 +192,8 @@ pub fn check_principal(principal: &str) -> Result<(), Rejection> {
         return Ok(());
     }
 
-    // Clients recognize some errors by their text. Spaces are replaced, so that the quoted principal
-    // cannot imitate such a text.
+    // Clients recognize some errors by their text. Spaces are replaced, so that the quoted
+    // principal cannot imitate such a text.
     let visible_space = "\u{2423}";
     let problem = format!(
         "principal: {} must be one user:EMAIL, group:NAME, robot:NAME or allClusterUsers",
@@ -302,22 +306,7 @@ impl ReplicatedCommand for SetAccessPolicy {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
-        let name = self.policy.as_ref().map_or("", |policy| &policy.name);
-        let stored = state.management.policies.get(name);
-        versions::check("policy", stored.map(|it| &it.definition), &self.if_version)?;
-
-        let record = PolicyRecord {
-            policy: self.policy.clone(),
-            updated_by: caller.name().to_owned(),
-            ..PolicyRecord::default()
-        }
-        .with_updated(state.time);
-        let policy = Policy::new(record, NoteRule::of(state))?;
-        selector::check_level(&policy.definition.selector, state)?;
-
-        if policy.definition.end().is_some() {
-            state.require(Feature::ExpiringAccess)?;
-        }
+        let policy = checked_policy(self, state, caller)?;
 
         // A file keeps its policy after the end, and applying it again must neither fail nor grant.
         if policy.has_ended(state.time) {
@@ -342,6 +331,31 @@ impl ReplicatedCommand for SetAccessPolicy {
         state.agent_handler().publish_policies(self.keep_newer);
         Ok(DONE)
     }
+}
+
+/// Checks the command, and returns its policy as it would be stored.
+fn checked_policy(
+    command: &SetAccessPolicy,
+    state: &State,
+    caller: &Principal,
+) -> Result<Policy, Rejection> {
+    let name = command.policy.as_ref().map_or("", |policy| &policy.name);
+    let stored = state.management.policies.get(name);
+    versions::check("policy", stored.map(|it| &it.definition), &command.if_version)?;
+
+    let record = PolicyRecord {
+        policy: command.policy.clone(),
+        updated_by: caller.name().to_owned(),
+        ..PolicyRecord::default()
+    }
+    .with_updated(state.time);
+    let policy = Policy::new(record, NoteRule::of(state))?;
+    selector::check_level(&policy.definition.selector, state)?;
+
+    if policy.definition.end().is_some() {
+        state.require(Feature::ExpiringAccess)?;
+    }
+    Ok(policy)
 }
 
 impl ReplicatedCommand for RemoveAccessPolicy {

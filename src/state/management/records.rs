@@ -113,13 +113,16 @@ impl Management {
         Ok(())
     }
 
-    /// The name of the first invariant that does not hold. [`crate::invariants::first_broken`]
-    /// lists the invariants.
+    /// The name of the first invariant that does not hold, see [`crate::invariants`].
     pub(crate) fn first_broken(&self, state: &State) -> Option<&'static str> {
+        // Each managed cluster is registered, its number of linked clients is within the limit, and
+        // no client is linked to two clusters. A linked client need not exist.
         if !self.clusters.is_consistent(state) {
             return Some("MANAGEMENT-1");
         }
 
+        // Revisions of locks and of groups are unique, and none is in the future; the numbers of
+        // locks, policies and enrollment tokens are within their limits.
         let is_sound = self.locks.is_consistent(self.revision())
             && self.users.is_consistent(self.revision())
             && self.discarded.len() <= limits::DISCARDED_SPANS_MAX
@@ -131,6 +134,7 @@ impl Management {
             return Some("MANAGEMENT-2");
         }
 
+        // No locked user has a valid token.
         let has_ever_locked = self.locks.revision() > 0;
         if has_ever_locked
             && state.auth.tokens.subjects().any(|subject| self.locks.is_locked(subject))

@@ -1,18 +1,18 @@
-//! Notices that all volumes of the group have gone back in time, as after a restore of disk snapshots.
+//! Notices that all volumes of the group were restored from older disk snapshots.
 //!
-//! Such a *rollback* looks like a restart after a downtime, so the state remembers each *gap*: the log
-//! time between the last command before an election and the first one after it. Nothing has happened
-//! in a gap. A *witness*, which is an agent or a backup, that has a time from within a gap has therefore
-//! seen commands that the log has lost.
+//! Such a *rollback* looks like a restart after a downtime, so the state remembers each *gap*: the
+//! log time between the last command before an election and the first one after it. Nothing has
+//! happened in a gap. A *witness*, which is an agent or a backup, that has a time from within a gap
+//! has therefore seen commands that the log has lost.
 //!
 //! ```text
 //! this log   ──●──●──●┄┄┄┄┄┄┄┄┄ gap ┄┄┄┄┄┄┄┄┄●──●──►
 //! lost                └──●──●──●   ◄── a witness has one of these times
 //! ```
 //!
-//! The gap then counts as discarded, and the rules of [`super::restores`] and of the quarantine apply.
-//! A false witness gains little: no other agent has a time from that gap, and a quarantine refuses
-//! nothing that would otherwise succeed.
+//! The gap then counts as discarded, and the rules of [`super::restores`] and of the quarantine
+//! apply. A false witness gains little: no other agent has a time from that gap, and a quarantine
+//! refuses nothing that would otherwise succeed.
 
 use std::time::Duration;
 
@@ -28,13 +28,13 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::level::{AppliedEntry, Feature};
 use crate::{LogTime, State, limits};
 
-/// No group is restored and restarted faster. Revisions can be slightly ahead of the log time, and so
-/// could lie within a shorter gap.
+/// The shortest gap that is recorded. No group is restored and restarted faster. Revisions can be
+/// slightly ahead of the log time, and so could lie within a shorter gap.
 const GAP_MIN: Duration = Duration::from_millis(100);
 
 impl Agents<'_> {
-    /// The command for an agent that has seen a state which this log has lost, unless that is known.
-    /// This state must include all acknowledged changes.
+    /// The command for an agent that has seen a state which this log has lost, unless that is
+    /// known. This state must include all acknowledged changes.
     pub fn rollback_seen_by_agent(self, request: &SyncRequest) -> Option<RecordRollback> {
         let received = request.received.unwrap_or_default();
         let command = RecordRollback {
@@ -43,20 +43,20 @@ impl Agents<'_> {
             seen_us: vec![request.state_time, received.locks, received.groups, received.license],
             policies_us: received.policies_time,
         };
-        self.is_shown_by(&command).then_some(command)
+        if self.is_rollback_shown_by(&command) { Some(command) } else { None }
     }
 
-    /// The same for a backup of this group, whose state has this `time`.
+    /// The command for a backup of this group, if the `time` of its state shows a rollback.
     pub fn rollback_seen_in_backup(self, name: &str, time: LogTime) -> Option<RecordRollback> {
         let command = RecordRollback {
             backup: name.to_owned(),
             seen_us: vec![time.as_micros()],
             ..RecordRollback::default()
         };
-        self.is_shown_by(&command).then_some(command)
+        if self.is_rollback_shown_by(&command) { Some(command) } else { None }
     }
 
-    fn is_shown_by(self, witness: &RecordRollback) -> bool {
+    fn is_rollback_shown_by(self, witness: &RecordRollback) -> bool {
         if !self.entry.has(Feature::Rollbacks) || mutant!(RollbackUnnoticed) {
             return false;
         }
@@ -65,12 +65,14 @@ impl Agents<'_> {
             || self.has_unknown_policies_ahead(witness)
     }
 
-    /// A witness is ahead until the first command after the restart, and for as long as the group's
-    /// time waits for an operator after a downtime of more than a week.
+    /// Whether `time` is later than anything in this state. A witness is ahead until the first
+    /// command after the restart, and for as long as the group's time waits for an operator after a
+    /// downtime of more than a week.
     fn is_ahead(self, time: LogTime) -> bool {
         time > self.entry.time.max(self.management.revision_time())
     }
 
+    /// Whether the witness has policies that are ahead of this state, and not yet recorded as lost.
     fn has_unknown_policies_ahead(self, witness: &RecordRollback) -> bool {
         let row = self.management.clusters.get(&witness.cluster);
         self.is_ahead(witness.policies())
@@ -112,12 +114,13 @@ impl ReplicatedCommand for RecordRollback {
         limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
         limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
         // Another witness may have been faster.
-        if !state.agents().is_shown_by(self) {
+        if !state.agents().is_rollback_shown_by(self) {
             return Ok(DONE);
         }
 
-        // No span of the log's time contains such policies, and one that reached into the future would
-        // keep other agents from getting theirs.
+        // Policies that are ahead of the log lie in no gap, so their time is stored with the
+        // cluster. A span that reached into the future would keep other agents from getting their
+        // policies.
         if state.agents().has_unknown_policies_ahead(self) {
             state
                 .agent_handler()
@@ -125,24 +128,10 @@ impl ReplicatedCommand for RecordRollback {
         }
 
         let now = state.time;
-        let management = &mut state.management;
-        let gaps = std::mem::take(&mut management.gaps);
-        let (lost, others): (imbl::Vector<_>, _) =
-            gaps.into_iter().partition(|gap| has_seen(self, gap));
-        management.gaps = others;
-
-        let is_new = !lost.is_empty() || !state.quarantine.is_active();
-        for span in lost {
-            management.discard(span);
-        }
-        if management.discarded.is_empty() {
-            // The empty span only says that the policies are not confirmed.
-            management.discard(span(now, now));
-        }
-
-        if is_new {
-            management.next_revision(now);
-            management.counters.set_rollback(management.revision_time());
+        let has_discarded_gap = state.management.discard_gaps_seen_by(self, now);
+        let is_new_rollback = has_discarded_gap || !state.quarantine.is_active();
+        if is_new_rollback {
+            state.management.publish_rollback(now);
             state.agent_handler().note_lost_id_tokens();
         }
         if !state.quarantine.is_active() {
@@ -153,8 +142,34 @@ impl ReplicatedCommand for RecordRollback {
 }
 
 impl Management {
-    /// Runs before the command with this index and time. A new leader first writes an entry that is no
-    /// command, so an election skips an index.
+    /// Marks the gaps from which the witness has a time as discarded, and returns whether there are
+    /// any. In either case, the policies are unconfirmed afterwards.
+    fn discard_gaps_seen_by(&mut self, witness: &RecordRollback, now: LogTime) -> bool {
+        let gaps = std::mem::take(&mut self.gaps);
+        let (lost, others): (imbl::Vector<_>, _) =
+            gaps.into_iter().partition(|gap| has_seen(witness, gap));
+        self.gaps = others;
+
+        let has_lost_gap = !lost.is_empty();
+        for gap in lost {
+            self.discard(gap);
+        }
+        if self.discarded.is_empty() {
+            // The empty span only says that the policies are not confirmed.
+            self.discard(span(now, now));
+        }
+        has_lost_gap
+    }
+
+    /// Changes the result of [`Agents::group_for_agents`], so that agents fetch all locks again.
+    fn publish_rollback(&mut self, now: LogTime) {
+        self.next_revision(now);
+        let time = self.revision_time();
+        self.counters.set_rollback(time);
+    }
+
+    /// Records a gap if an election precedes the command with this index and time. A new leader
+    /// first writes an entry that is no command, so an election skips an index.
     pub(crate) fn note_gap(&mut self, previous: AppliedEntry, index: u64, time: LogTime) {
         let follows_election = index > previous.index.saturating_add(1);
         let is_first_command = previous.time == LogTime::default();

@@ -1,11 +1,15 @@
 //! Signs users without an account out of a cluster, once.
 //!
 //! A directory can end only the access of accounts. A cluster can also have tokens from before its
-//! enrollment, and a restore loses the newest accounts. An address does not prove who such a user is,
-//! so the tokens are simply revoked: the next login creates an account, and a leaver cannot log in.
+//! enrollment, and a restore loses the newest accounts. An address does not prove who such a user
+//! is, so the tokens are simply revoked: the next login creates an account, and a leaver cannot log
+//! in.
 //!
-//! The agent receives each batch as a lock that has already ended, which agents of all releases apply
-//! once. The next batch waits until the agent has confirmed that lock.
+//! The agent receives each batch as a lock that has already ended, which agents of all releases
+//! apply once. The next batch waits until the agent has confirmed that lock.
+//!
+//! A cluster's `SignOuts` has the last `batch` with its `revision`. Its field `done` has the
+//! fingerprints of the users of all batches, sorted for a binary search.
 
 use muster_log::{ConditionKind, Rejection, SignOutUsers, SignOuts, reply};
 use muster_types::v1::LockChange;
@@ -20,8 +24,8 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::{LogTime, State, limits, rejection};
 
-/// The name of the lock that carries a batch. A lock with a user's own name would replace a real lock of
-/// that user at the agent.
+/// The name of the lock that carries a batch. A lock with a user's own name would replace a real
+/// lock of that user at the agent.
 const BATCH_LOCK: &str = "user:muster/sign-out";
 
 /// Why a user without an account may still have tokens at a cluster.
@@ -50,6 +54,7 @@ impl Management {
         self.clusters.get(cluster)?.sign_outs.as_ref()
     }
 
+    /// The cluster's sign-outs, if its agent has not confirmed the last batch.
     fn unconfirmed_sign_outs(&self, cluster: &str) -> Option<&SignOuts> {
         let confirmed = self.clusters.report(cluster)?.locks;
         self.sign_outs(cluster).filter(|sign_outs| sign_outs.revision > confirmed)
@@ -66,7 +71,20 @@ impl Management {
         self.sign_outs(cluster).map_or(0, |sign_outs| sign_outs.done.len())
     }
 
-    /// Runs after a restore, which may have lost the account that a user got after the sign-out.
+    /// Stores a batch under a new revision, so that the cluster's agent fetches it.
+    fn publish_sign_outs(&mut self, cluster: &str, users: &[UserName], now: LogTime) {
+        let revision = self.next_revision(now);
+        self.clusters.modify(cluster, |row| {
+            let sign_outs = row.sign_outs.get_or_insert_default();
+            sign_outs.revision = revision;
+            sign_outs.batch = users.iter().map(|user| user.principal().to_owned()).collect();
+            sign_outs.done.extend(users.iter().map(UserName::fingerprint));
+            sign_outs.done.sort_unstable();
+        });
+    }
+
+    /// Lets all users be signed out again. It runs after a restore, which may have lost the account
+    /// that a user got after the sign-out.
     pub(crate) fn repeat_sign_outs(&mut self) {
         for row in self.clusters.clone().iter().filter(|row| row.sign_outs.is_some()) {
             self.clusters.modify(&row.id, |row| row.sign_outs.get_or_insert_default().done.clear());
@@ -82,15 +100,19 @@ impl Agents<'_> {
         observation.is_some_and(|observation| self.uses_current_issuer(observation))
     }
 
-    /// Nobody is signed out of a cluster at which a new login would fail, or would create no account.
-    /// The conditions `login` and `client` report such a cluster.
+    /// Whether the cluster can get another batch. Nobody is signed out where a new login would fail
+    /// or create no account. The conditions `login` and `client` report such a cluster.
     pub fn is_ready_for_sign_outs(self, cluster: &str) -> bool {
-        let checks = Checks::new(self, cluster, self.entry.time);
-        self.provides_login_of(cluster)
-            && checks
-                .is_some_and(|it| matches!(it.outcome(ConditionKind::Client), ConditionOutcome::Ok))
-            && self.management.unconfirmed_sign_outs(cluster).is_none()
-            && self.management.sign_out_count(cluster) < limits::SIGN_OUTS_MAX
+        if !self.provides_login_of(cluster) {
+            return false;
+        }
+        let Some(checks) = Checks::new(self, cluster, self.entry.time) else { return false };
+
+        let has_working_client =
+            matches!(checks.outcome(ConditionKind::Client), ConditionOutcome::Ok);
+        let is_last_batch_confirmed = self.management.unconfirmed_sign_outs(cluster).is_none();
+        let is_below_limit = self.management.sign_out_count(cluster) < limits::SIGN_OUTS_MAX;
+        has_working_client && is_last_batch_confirmed && is_below_limit
     }
 
     /// Whether a user whom the cluster reports has yet to be signed out there.
@@ -98,16 +120,18 @@ impl Agents<'_> {
         if self.has_logged_in(user) || self.management.locks.is_locked(user.principal()) {
             return false;
         }
-        let sign_outs = self.management.sign_outs(cluster);
-        sign_outs.is_none_or(|it| it.done.binary_search(&user.fingerprint()).is_err())
+        let Some(sign_outs) = self.management.sign_outs(cluster) else { return true };
+        let was_signed_out = sign_outs.done.binary_search(&user.fingerprint()).is_ok();
+        !was_signed_out
     }
 
-    /// `None` if the user needs no sign-out at the cluster, or its agent has confirmed it.
+    /// Why the user's sign-out is outstanding. Returns `None` if the user needs none at the
+    /// cluster, or the agent has confirmed it.
     pub fn sign_out_delay(self, cluster: &str, user: &UserName) -> Option<SignOutDelay> {
         let is_in_last_batch = self
             .management
             .unconfirmed_sign_outs(cluster)
-            .is_some_and(|it| it.batch.iter().any(|name| name == user.principal()));
+            .is_some_and(|sign_outs| sign_outs.batch.iter().any(|name| name == user.principal()));
         let is_outstanding =
             self.needs_sign_out(cluster, user) || (is_in_last_batch && !self.has_logged_in(user));
 
@@ -123,6 +147,7 @@ impl Agents<'_> {
         Some(SignOutDelay::Unconfirmed)
     }
 
+    /// Whether the user has an account from a login, and not only from a cluster's report.
     fn has_logged_in(self, user: &UserName) -> bool {
         self.accounts().accounts_that_used(user).iter().any(|account| !account.is_reported)
     }
@@ -136,8 +161,10 @@ impl Agents<'_> {
 
         // While the agent was away, some of the users may have got an account.
         let mut users = sign_outs.batch.clone();
-        users
-            .retain(|name| UserName::of_principal(name).is_some_and(|it| !self.has_logged_in(&it)));
+        users.retain(|name| {
+            UserName::of_principal(name).is_some_and(|user| !self.has_logged_in(&user))
+        });
+
         let time = LogTime::from_micros(sign_outs.revision).to_proto();
         Some(LockChange {
             user: BATCH_LOCK.to_owned(),
@@ -172,14 +199,7 @@ impl ReplicatedCommand for SignOutUsers {
             return Ok(DONE);
         }
 
-        let revision = state.management.next_revision(state.time);
-        state.management.clusters.modify(&self.cluster, |row| {
-            let sign_outs = row.sign_outs.get_or_insert_default();
-            sign_outs.revision = revision;
-            sign_outs.batch = users.iter().map(|user| user.principal().to_owned()).collect();
-            sign_outs.done.extend(users.iter().map(UserName::fingerprint));
-            sign_outs.done.sort_unstable();
-        });
+        state.management.publish_sign_outs(&self.cluster, &users, state.time);
         Ok(DONE)
     }
 }

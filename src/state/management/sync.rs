@@ -208,6 +208,7 @@ impl Management {
         let known = self.known_revision(received);
         let changes = page(self.locks.changed_after(known));
         let mut revision = changes.last().map_or(known, |lock| lock.revision);
+        // The last page also covers the revision of the sign-outs of this cluster.
         if revision >= self.locks.revision() {
             revision = revision.max(self.lock_revision_for(id));
         }

@@ -38,7 +38,8 @@ impl ReplicatedCommand for EvaluateFleet {
         }
 
         let now = state.time;
-        if self.term != state.monitoring.outages.term() {
+        let is_new_term = self.term != state.monitoring.outages.term();
+        if is_new_term {
             state.delivery_handler().repeat_undeliverable_mail();
         }
         state.monitor().report_available(self.term, now);
@@ -79,6 +80,7 @@ impl ReplicatedCommand for ConfigureMonitoring {
     }
 }
 
+/// Excuses the heartbeats that were missing in a past time. An empty region means all regions.
 impl ReplicatedCommand for DeclareOutage {
     const ACCESS: AccessRule = FLEET_CHANGE;
 
@@ -105,6 +107,7 @@ impl ReplicatedCommand for DeclareOutage {
             return Err(invalid("outage", "it must end after its start and before now"));
         }
 
+        // This is a copy, so that a rejection leaves the expired regions in the state.
         let mut outages = state.monitoring.outages.clone();
         if state.has(Feature::Incidents) {
             outages.remove_expired_regions(state.time);
@@ -117,6 +120,7 @@ impl ReplicatedCommand for DeclareOutage {
         outages.insert(&declared.region, Outage { start, end });
         state.monitoring.outages = outages;
         state.monitor().excuse_absences(&declared.region, Outage { start, end });
+
         let event = FleetEvent {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),

@@ -52,19 +52,22 @@ use crate::time::DurationExt as _;
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
-
 pub struct Monitoring {
-    /// Zero stands for the default.
+    /// The configured grace period. Zero means the default, see [`Monitoring::grace`].
     grace: Duration,
+    /// The recent outages, which excuse the heartbeats that could not arrive.
     pub(crate) outages: Outages,
-    /// Shared, because the state is copied often.
+    /// The availability of Muster itself. It is in an `Arc`, because the state is copied often.
     own_timeline: Option<Arc<Timeline>>,
+    /// The silences with a selector or a start. Each cluster stores its immediate silences itself.
     pub(crate) planned_silences: PlannedSilences,
+    /// The last recorded state of each replica.
     pub(crate) members: Vec<GroupMemberState>,
-    /// Ordered by region.
+    /// The regions whose replicas are all unreachable, ordered by region.
     pub(crate) disconnected_regions: Vec<log::Disruption>,
-    /// Oldest first.
+    /// The regions, or the whole fleet, in which most clusters are absent, oldest first.
     pub(crate) absent_majorities: Vec<log::AbsentMajority>,
+    /// The alerts of feature level 2, which has no incidents.
     pub(crate) level2: Level2Alerts,
 }
 
@@ -82,7 +85,8 @@ impl Monitoring {
         &self.planned_silences
     }
 
-    /// The record also has the counters of the `events`.
+    /// The snapshot record, which also has the counters of the `events`. Returns `None` if all its
+    /// fields have their defaults.
     pub(crate) fn record(&self, events: &EventLog) -> Option<Kind> {
         let record = MonitoringRecord {
             grace_ms: self.grace.to_micros() / 1000,
@@ -98,7 +102,10 @@ impl Monitoring {
             absent_majorities: self.absent_majorities.clone(),
             ..self.level2.record(events)
         };
-        (record != MonitoringRecord::default()).then_some(Kind::Monitoring(record))
+        if record == MonitoringRecord::default() {
+            return None;
+        }
+        Some(Kind::Monitoring(record))
     }
 
     pub(crate) fn load(record: MonitoringRecord) -> Result<Monitoring, StateLoadError> {

@@ -101,8 +101,8 @@ impl Route<'_> {
     }
 }
 
-/// The events after `position` that belong to no incident and that a receiver gets, oldest first. Only
-/// webhooks get such events.
+/// The events after `position` that belong to no incident and that a receiver gets, oldest first.
+/// Only webhooks get such events.
 pub fn plain_events<'a>(
     receiver: &'a ReceiverRecord,
     state: &'a State,
@@ -111,6 +111,7 @@ pub fn plain_events<'a>(
     let route = Route::of(receiver).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
     route.into_iter().flat_map(move |route| {
         let events = state.events.after(position);
+        // The incident ID 0 means that the event belongs to no incident.
         events.filter(move |event| event.incident == 0 && route.matches_event(event, state))
     })
 }

@@ -1,5 +1,5 @@
 //! Locks a person: ends their access at Muster, and publishes the lock, so that agents revoke their
-//! tokens in all managed clusters. [`super::locks`] explains the terms.
+//! tokens in all managed clusters. [`crate::management::locks`] explains the terms.
 //!
 //! A *person* is a [`User`]: all accounts and principals that belong to one human.
 
@@ -184,7 +184,8 @@ impl PeopleHandler<'_> {
         if person.has_name(&principal) { principal } else { name.to_owned() }
     }
 
-    /// Adds a person to a lock, ends all their access at Muster, and publishes the lock to the agents.
+    /// Adds a person to a lock, ends all their access at Muster, and publishes the lock to the
+    /// agents.
     pub(crate) fn enforce_lock(&mut self, mut lock: UserLock, mut person: User) -> LockApplied {
         for account in std::mem::take(&mut person.accounts) {
             if !lock.accounts.contains(&account) && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX

@@ -1,4 +1,4 @@
-//! Ends a lock, or takes a part out of it. [`super::locks`] explains the terms.
+//! Ends a lock, or takes a part out of it. [`crate::management::locks`] explains the terms.
 //!
 //! - `UnlockUser` gives a person their access back.
 //! - `ReleaseFromLock` frees one address or account that belongs to somebody else, such as the
@@ -66,8 +66,8 @@ impl PeopleHandler<'_> {
         self.publish_lock(UserLock { is_unlocked: true, ..lock }.with_unlocked(self.entry.time));
     }
 
-    /// After a restore, agents may enforce a lock that this server no longer has. Agents learn of an
-    /// unlock only from the record of a lock, so this function supplies such a record.
+    /// After a restore, agents may enforce a lock that this server no longer has. Agents learn of
+    /// an unlock only from the record of a lock, so this function supplies such a record.
     ///
     /// Returns none if no unlock is to be published, or if the table is full of active locks.
     fn stand_in_for_orphaned_lock(&mut self, name: &str) -> Option<UserLock> {
@@ -155,8 +155,8 @@ impl<'a> People<'a> {
     /// The active locks that an unlock of `name` ends:
     ///
     /// 1. The locks that are named after `name`.
-    /// 2. The locks that share an account with one of these, or with
-    ///    the person whom `name` clearly identifies.
+    /// 2. The locks that share an account with one of these, or with the person whom `name` clearly
+    ///    identifies.
     pub fn locks_to_end(self, name: &str) -> Vec<&'a UserLock> {
         let locks = &self.management.locks;
         let locks_by_name: Vec<&UserLock> =

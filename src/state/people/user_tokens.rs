@@ -1,5 +1,5 @@
-//! Issues a token to a user who has logged in. The proof is either an ID token, which the server has
-//! verified before it proposes the command, or a finished login from [`super::logins`].
+//! Issues a token to a user who has logged in. The proof is either an ID token, which the server
+//! has verified before it proposes the command, or a finished login from [`crate::auth::logins`].
 
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ impl ReplicatedCommand for IssueUserToken {
         check_is_user(&self.subject)?;
         check_not_revoked(self, state)?;
 
+        // The digest is empty if the proof is an ID token.
         let login = match self.login_digest.as_ref() {
             [] => None,
             bytes => Some(secret::read("login_digest", bytes)?),
@@ -44,14 +45,7 @@ impl ReplicatedCommand for IssueUserToken {
             Some(digest) => groups_of_login(&state.auth, digest, state.time, &self.subject)?,
             None => self.groups.clone(),
         };
-        let claimed_groups = claim.as_ref().map(|claim| claim.groups.as_slice());
-        state.require_license_for(&self.subject, claimed_groups, state.time)?;
-        if let Some(claim) = &claim {
-            if state.identity.revoked_grants().contains_session(&claim.session_id) {
-                return Err(rejection::new(RejectionKind::TokenRevoked));
-            }
-            groups::check_claim(&state.auth.groups, claim)?;
-        }
+        check_license_and_claim(state, &self.subject, claim.as_ref())?;
 
         if self.ttl_seconds == 0 {
             return Err(rejection::new(RejectionKind::TokenExpiryPast));
@@ -72,6 +66,24 @@ impl ReplicatedCommand for IssueUserToken {
                 .with_expires(expires),
         ))
     }
+}
+
+/// Checks that the license admits the user, that the claim's session is not revoked, and that its
+/// groups can be stored.
+fn check_license_and_claim(
+    state: &State,
+    user: &str,
+    claim: Option<&GroupsClaim>,
+) -> Result<(), Rejection> {
+    let claimed_groups = claim.map(|claim| claim.groups.as_slice());
+    state.require_license_for(user, claimed_groups, state.time)?;
+    if let Some(claim) = claim {
+        if state.identity.revoked_grants().contains_session(&claim.session_id) {
+            return Err(rejection::new(RejectionKind::TokenRevoked));
+        }
+        groups::check_claim(&state.auth.groups, claim)?;
+    }
+    Ok(())
 }
 
 fn check_is_user(subject: &str) -> Result<(), Rejection> {

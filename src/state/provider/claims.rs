@@ -52,7 +52,8 @@ impl LoginHandler<'_> {
         self.store_account(account, &person.directory_server);
     }
 
-    /// A SAML assertion has the groups even if the application has not asked for them.
+    /// Whether the grant's claims include groups. A SAML assertion has the groups even if the
+    /// application has not asked for them.
     fn has_groups(&self, grant: &Grant) -> bool {
         self.accounts().is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups")
     }
@@ -107,6 +108,7 @@ impl LoginHandler<'_> {
                 account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
             }
         }
+
         let mut displaced = Vec::new();
         if before.is_none() {
             displaced.extend(
@@ -155,6 +157,7 @@ impl LoginHandler<'_> {
     }
 }
 
+/// Whether the account has got another address or a further group, or is no longer absent.
 fn has_gained(before: &Account, after: &Account) -> bool {
     let address = |account| current_address(account).map(|address| &address.email);
     let earlier_groups: BTreeSet<&String> = before.groups.iter().collect();

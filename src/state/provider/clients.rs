@@ -17,6 +17,27 @@ use crate::level::Feature;
 use crate::names::check_visible;
 use crate::{State, limits, rejection};
 
+/// Checks a creation, and returns the new client, or the existing one if the creation is repeated.
+fn client_to_store(command: &CreateClient, state: &State) -> Result<OidcClient, Rejection> {
+    let requested = validated(command)?;
+    let clients = &state.identity.clients;
+    if let Some(known) = clients.get(&requested.id) {
+        let taken = || rejection::with_subject(RejectionKind::IdentityIdTaken, &known.id);
+        if !command.secret_generated {
+            return Err(taken());
+        }
+        return after_repetition(state, known, requested).ok_or_else(taken);
+    }
+    if clients.len() >= limits::CLIENTS_MAX {
+        return Err(rejection::too_many("clients", limits::CLIENTS_MAX));
+    }
+
+    // The owner decides who may repeat the creation, which needs a generated secret.
+    let has_owner = command.secret_generated && state.has(Feature::CompletedActivations);
+    let owner = if has_owner { Some(new_owner(requested, state.time)) } else { None };
+    Ok(OidcClient { owner, ..requested.clone() })
+}
+
 /// The client to store when a request creates the existing client `known` again, as a caller does
 /// who got no response. None if the request does not count as such a repetition.
 fn after_repetition(
@@ -52,24 +73,7 @@ impl ReplicatedCommand for CreateClient {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let requested = validated(self)?;
-        let clients = &state.identity.clients;
-        let client = if let Some(known) = clients.get(&requested.id) {
-            let taken = || rejection::with_subject(RejectionKind::IdentityIdTaken, &known.id);
-            if !self.secret_generated {
-                return Err(taken());
-            }
-            after_repetition(state, known, requested).ok_or_else(taken)?
-        } else if clients.len() >= limits::CLIENTS_MAX {
-            return Err(rejection::too_many("clients", limits::CLIENTS_MAX));
-        } else {
-            // The owner decides who may repeat the creation, which needs a generated secret.
-            let has_owner = self.secret_generated && state.has(Feature::CompletedActivations);
-            OidcClient {
-                owner: has_owner.then(|| new_owner(requested, state.time)),
-                ..requested.clone()
-            }
-        };
+        let client = client_to_store(self, state)?;
 
         let secret_sealed = client.secret_sealed.clone();
         state.login_handler().free_client_id(&client.id);

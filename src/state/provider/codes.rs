@@ -10,7 +10,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::codes::{check, is_redeemable};
 use crate::identity::grants::{grant_id_of, grant_invalid, user_of};
 use crate::level::Feature;
-use crate::{State, rejection, secret};
+use crate::{LogTime, State, rejection, secret};
 
 /// Issues a code for a login. Until the code is redeemed, a retry of the command succeeds and
 /// changes nothing.
@@ -58,6 +58,7 @@ impl ReplicatedCommand for IssueCode {
         if !identity.has_client_and_connector(grant) {
             return Err(grant_invalid("login"));
         }
+
         if let Some(known) = identity.codes.get(&digest) {
             let is_retry = is_redeemable(known, now) && is_same_login(known, self);
             return if is_retry { Ok(DONE) } else { Err(grant_invalid("login")) };
@@ -74,15 +75,7 @@ impl ReplicatedCommand for IssueCode {
 
         let mut grant = grant.clone();
         state.login_handler().reconcile_claims(&mut grant, source);
-        let code = CodeRecord {
-            digest: self.code_digest.clone(),
-            grant: Some(grant.clone()),
-            redirect_uri: self.redirect_uri.clone(),
-            challenge: self.challenge.clone(),
-            ..CodeRecord::default()
-        }
-        .with_issued(now);
-        state.identity.codes.set(digest, code);
+        state.identity.codes.set(digest, code_record(self, &grant, now));
 
         if let Some(session) = session {
             state.people_handler().store_session(session);
@@ -92,6 +85,17 @@ impl ReplicatedCommand for IssueCode {
         state.people_handler().record_user_at_level_4(&grant, source);
         Ok(DONE)
     }
+}
+
+fn code_record(command: &IssueCode, grant: &Grant, now: LogTime) -> CodeRecord {
+    CodeRecord {
+        digest: command.code_digest.clone(),
+        grant: Some(grant.clone()),
+        redirect_uri: command.redirect_uri.clone(),
+        challenge: command.challenge.clone(),
+        ..CodeRecord::default()
+    }
+    .with_issued(now)
 }
 
 /// Rejects a user whose address or account is locked, or whom the directory has deactivated.

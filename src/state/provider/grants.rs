@@ -190,40 +190,15 @@ impl ReplicatedCommand for RefreshGrant {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
-        let identity = &mut state.identity;
-        let is_of_client = |it: &&RefreshRecord| {
-            it.grant.as_ref().is_some_and(|grant| grant.client_id == self.client_id)
-        };
-        let family = identity.refresh_tokens.get(&self.grant_id, now).filter(is_of_client);
-        let mut family = family.ok_or_else(|| grant_invalid("refresh_token"))?.clone();
-
-        let mut grant = family.grant.clone().unwrap_or_default();
-        if !identity.has_client_and_connector(&grant) {
-            return Err(grant_invalid("refresh_token"));
-        }
-        // `person` has the claims for the new tokens. The proposing replica leaves it out if it has
-        // seen that the refresh token is used already.
-        if self.person.is_some() {
-            grant.person.clone_from(&self.person);
-            codes::check(&grant)?;
-        }
-
-        // The refresh may have brought a new address, under which the user is revoked or locked.
-        let user = user_of(&grant);
-        let created = family.created();
-        if identity.revoked_grants.covers(&user, created)
-            || state.management.locks().covers(&user, created)
-            || state.management.locks().is_account_locked(AccountRef::of_grant(&grant))
-        {
-            return Err(grant_invalid("refresh_token"));
-        }
+        let mut family = family_to_refresh(self, state)?.clone();
+        let mut grant = refreshed_grant(self, state, &family)?;
 
         let is_previous_token = self.generation.checked_add(1) == Some(family.generation);
         let grace_ends = family.rotated() + limits::REFRESH_REUSE_GRACE;
         let is_retry = is_previous_token && now <= grace_ends;
         let is_token_used = self.generation < family.generation;
         if is_token_used && !is_retry {
-            identity.revoke_grant(&self.grant_id, now);
+            state.identity.revoke_grant(&self.grant_id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
 
@@ -253,6 +228,51 @@ impl ReplicatedCommand for RefreshGrant {
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
         Ok(reply::Kind::Granted(reply))
     }
+}
+
+/// The family of the refresh token, if it was issued to the command's client.
+fn family_to_refresh<'a>(
+    command: &RefreshGrant,
+    state: &'a State,
+) -> Result<&'a RefreshRecord, Rejection> {
+    if let Some(family) = state.identity.refresh_tokens.get(&command.grant_id, state.time)
+        && let Some(grant) = &family.grant
+        && grant.client_id == command.client_id
+    {
+        return Ok(family);
+    }
+    Err(grant_invalid("refresh_token"))
+}
+
+/// The family's grant with the claims of the command. Fails if its client or connector was
+/// deleted, or if its user is revoked or locked.
+fn refreshed_grant(
+    command: &RefreshGrant,
+    state: &State,
+    family: &RefreshRecord,
+) -> Result<Grant, Rejection> {
+    let identity = &state.identity;
+    let mut grant = family.grant.clone().unwrap_or_default();
+    if !identity.has_client_and_connector(&grant) {
+        return Err(grant_invalid("refresh_token"));
+    }
+    // `person` has the claims for the new tokens. The proposing replica leaves it out if it has
+    // seen that the refresh token is used already.
+    if command.person.is_some() {
+        grant.person.clone_from(&command.person);
+        codes::check(&grant)?;
+    }
+
+    // The refresh may have brought a new address, under which the user is revoked or locked.
+    let user = user_of(&grant);
+    let created = family.created();
+    if identity.revoked_grants.covers(&user, created)
+        || state.management.locks().covers(&user, created)
+        || state.management.locks().is_account_locked(AccountRef::of_grant(&grant))
+    {
+        return Err(grant_invalid("refresh_token"));
+    }
+    Ok(grant)
 }
 
 /// Takes or releases the lease that lets only one request at a time ask the identity provider for a

@@ -1,10 +1,12 @@
-//! Enrollments for one-time codes, which a connector with `requireTOTP` asks for after the password.
+//! Enrollments for one-time codes, which a connector with `requireTOTP` asks for after the
+//! password.
 //!
-//! Only a replica can decrypt a key, so it checks the code. The log then decides whether that attempt
-//! counts: each code works once, and wrong codes block further attempts, at whichever replica they arrive.
+//! Only a replica can decrypt a key, so it checks the code. The log then decides whether that
+//! attempt counts: each code works once, and wrong codes block further attempts, at whichever
+//! replica they arrive.
 //!
-//! Whoever has the password can enroll while there is no enrollment. So only a reset deletes one: it
-//! outlives its account and its connector, and is never displaced.
+//! Whoever has the password can enroll while there is no enrollment. So only a reset deletes one:
+//! it outlives its account and its connector, and is never displaced.
 
 use std::time::Duration;
 
@@ -41,6 +43,7 @@ struct CheckedAttempt<'a> {
     login: &'a Grant,
     person: &'a Person,
     login_id: &'a str,
+    /// The TOTP time step that the code matches, or `None` if the code is wrong.
     step: Option<u64>,
 }
 
@@ -66,6 +69,8 @@ impl<'a> CheckedAttempt<'a> {
         state.accounts().enrollment_of_person(&self.login.connector_id, self.person)
     }
 
+    /// Records a correct code. Its step must be later than the last used one, unless the same login
+    /// retries it.
     fn use_code(&self, enrollment: &mut TotpEnrollment, step: u64) -> Result<(), Rejection> {
         let is_retry = step == enrollment.used_step && enrollment.used_by == self.login_id;
         if step <= enrollment.used_step && !is_retry {
@@ -92,7 +97,8 @@ fn count_wrong_code(enrollment: &mut TotpEnrollment, now: LogTime) {
     }
 }
 
-/// Such a command succeeds, because it changes the count, but the audit log shows it as a refusal.
+/// Whether the command records a wrong code. Such a command succeeds, because it changes the count,
+/// but the audit log shows it as a refusal.
 pub(crate) fn is_wrong_code(command: &Command) -> bool {
     let Some(Kind::RecordTotpAttempt(record)) = &command.kind else { return false };
     record.attempt.as_ref().is_some_and(|attempt| attempt.step.is_none())
@@ -128,13 +134,15 @@ impl ReplicatedCommand for EnrollTotp {
         if table.len() >= limits::TOTP_ENROLLMENTS_MAX {
             return Err(rejection::too_many("authenticator apps", limits::TOTP_ENROLLMENTS_MAX));
         }
+        let step = attempt.step.ok_or_else(|| grant_invalid("code"))?;
+
         let mut enrollment = TotpEnrollment {
             id: attempt.login_id.to_owned(),
             secret_sealed: self.secret_sealed.clone(),
             ..TotpEnrollment::default()
         }
         .with_enrolled(state.time);
-        attempt.use_code(&mut enrollment, attempt.step.ok_or_else(|| grant_invalid("code"))?)?;
+        attempt.use_code(&mut enrollment, step)?;
 
         table.set(enrollment);
         Ok(DONE)
@@ -149,7 +157,8 @@ impl ReplicatedCommand for RecordTotpAttempt {
 
     /// A correct code is followed by the record of its login.
     fn audited_resource(&self, _: &State) -> Option<String> {
-        self.attempt.as_ref()?.step.is_none().then(|| "wrong one-time code".to_owned())
+        let is_correct = self.attempt.as_ref()?.step.is_some();
+        if is_correct { None } else { Some("wrong one-time code".to_owned()) }
     }
 
     fn audited_user(&self, _: &State) -> Option<String> {
@@ -183,7 +192,8 @@ impl<'a> People<'a> {
         let given = UserName::without_prefix(user);
         let mut found = accounts.enrollments_at(given);
         for account in accounts.accounts_of(&person) {
-            // A former address may mean its new owner, so it must not open the previous one's account.
+            // A former address may mean its new owner, so it must not open the previous one's
+            // account.
             if has_given_up(account, given) {
                 continue;
             }

@@ -1,4 +1,7 @@
 //! The command that changes the attributes of clusters.
+//!
+//! A cluster's *attributes* are its region, tier, labels, heartbeat interval and silences. The
+//! command first plans the change for all clusters, so that a rejection changes none of them.
 
 use std::sync::Arc;
 
@@ -69,29 +72,7 @@ impl ReplicatedCommand for SetClusterAttributes {
                 u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX),
             ));
         }
-        let change = AttributeChange::new(self, NoteRule::of(state))?;
-
-        let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
-        let mut changes_policies = false;
-        for id in &self.clusters {
-            let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
-            let mut attributes = change.apply_to(cluster, &state.fleet)?;
-            state.evaluator().apply_silence_fields(self, caller.name(), cluster, &mut attributes);
-            changes_policies |= state.management.check_policy_selection(
-                &state.auth,
-                caller,
-                id,
-                cluster,
-                &attributes,
-            )?;
-
-            // Consecutive clusters with equal attributes share one allocation.
-            let attributes = match changed.last() {
-                Some((_, previous)) if **previous == attributes => Arc::clone(previous),
-                Some(_) | None => Arc::new(attributes),
-            };
-            changed.push((id, attributes));
-        }
+        let AttributePlan { changed, changes_policies } = plan(self, state, caller)?;
 
         let description = describe_change(self, state.time);
         if self.maintenance_until().is_some() {
@@ -109,4 +90,45 @@ impl ReplicatedCommand for SetClusterAttributes {
     fn has_effect(&self, before: &State, after: &State) -> bool {
         self.clusters.iter().any(|id| before.cluster_changed(after, id))
     }
+}
+
+/// The checked result of a command, which is not stored yet.
+struct AttributePlan<'a> {
+    /// The ID and the new attributes of each cluster.
+    changed: Vec<(&'a str, Arc<Attributes>)>,
+    /// Whether the set of policies that select a cluster changes, which its agent must learn.
+    changes_policies: bool,
+}
+
+/// Computes the new attributes of each cluster, and checks that the caller may set them.
+fn plan<'a>(
+    command: &'a SetClusterAttributes,
+    state: &State,
+    caller: &Principal,
+) -> Result<AttributePlan<'a>, Rejection> {
+    let change = AttributeChange::new(command, NoteRule::of(state))?;
+
+    let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
+    let mut changes_policies = false;
+    for id in &command.clusters {
+        let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
+        let mut attributes = change.apply_to(cluster, &state.fleet)?;
+        state.evaluator().apply_silence_fields(command, caller.name(), cluster, &mut attributes);
+        changes_policies |= state.management.check_policy_selection(
+            &state.auth,
+            caller,
+            id,
+            cluster,
+            &attributes,
+        )?;
+
+        // Consecutive clusters with equal attributes share one allocation.
+        let attributes = match changed.last() {
+            Some((_, previous)) if **previous == attributes => Arc::clone(previous),
+            Some(_) | None => Arc::new(attributes),
+        };
+        changed.push((id, attributes));
+    }
+
+    Ok(AttributePlan { changed, changes_policies })
 }

@@ -64,8 +64,10 @@ impl ReplicatedCommand for AddCluster {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         if state.is_repeated_own_registration(self) {
-            return state.repeat_own_registration(self).map(|()| DONE);
+            state.repeat_own_registration(self)?;
+            return Ok(DONE);
         }
+
         let State { fleet, licensing, enterprise, time, .. } = &*state;
         let license = licensing.require_active(*time)?;
         let secret = check_registration(self)?;
@@ -99,8 +101,11 @@ impl ReplicatedCommand for AddCluster {
 /// Whether a command is a registration that, unless it is rejected, adds a cluster or returns a
 /// cached response. Only one with a generated secret can be executed again.
 pub(crate) fn is_first_registration(command: &Command) -> bool {
-    matches!(&command.kind, Some(Kind::AddCluster(it))
-        if !it.secret_generated || (command.request_id.is_empty() && it.id != OWN_ID))
+    let Some(Kind::AddCluster(add)) = &command.kind else { return false };
+    if !add.secret_generated {
+        return true;
+    }
+    command.request_id.is_empty() && add.id != OWN_ID
 }
 
 pub(crate) fn check_registration(command: &AddCluster) -> Result<Digest, Rejection> {
@@ -156,11 +161,11 @@ impl ReplicatedCommand for UpdateCluster {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        if self.address.is_empty()
+        let has_no_field = self.address.is_empty()
             && self.user_address.is_empty()
             && self.cluster_deployment_id.is_empty()
-            && self.secret_digest.is_empty()
-        {
+            && self.secret_digest.is_empty();
+        if has_no_field {
             return Err(rejection::new(RejectionKind::ClusterFieldsEmpty));
         }
         check_addresses(&self.address, &self.user_address, &self.cluster_deployment_id)?;
@@ -168,6 +173,7 @@ impl ReplicatedCommand for UpdateCluster {
             [] => None,
             bytes => Some(secret::read("secret_digest", bytes)?),
         };
+
         let (id, known) =
             state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
         let is_other_agent = self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it));
@@ -185,6 +191,7 @@ impl ReplicatedCommand for UpdateCluster {
         if is_other_agent {
             state.agent_handler().supersede_report(&id);
         }
+
         let change = self.audited_change(state);
         state.events.record_update(
             state.entry(),

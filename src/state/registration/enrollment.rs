@@ -40,7 +40,8 @@ const PREVIOUS_SECRET_SECONDS: u64 = 60 * 60;
 const HANDOVER_SECONDS: u64 = 5;
 
 impl ReplicatedCommand for EnrollCluster {
-    /// The holder of an enrollment token needs no role, nor does an agent. `execute` checks their secrets.
+    /// The holder of an enrollment token needs no role, nor does an agent. `execute` checks their
+    /// secrets.
     const ACCESS: AccessRule = AccessRule::Open;
 
     fn access(&self) -> AccessRule {
@@ -81,21 +82,7 @@ impl ReplicatedCommand for EnrollCluster {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
-        let token = match self.enrollment_token_digest.as_ref() {
-            [] => None,
-            digest => Some(state.management.enrollment_tokens.find(digest, state.time)?.clone()),
-        };
-        let author = match &token {
-            Some(token) => Principal::TokenOwner(Arc::from(token_name(&id_of(&token.digest)))),
-            None if self.by_agent => Principal::TokenOwner(Arc::from(agent_name(&self.id))),
-            None => caller.clone(),
-        };
-        let enrollment = Enrollment {
-            command: self,
-            agent_secret: secret::read("agent_secret_digest", &self.agent_secret_digest)?,
-            caller: author,
-            token,
-        };
+        let enrollment = new_enrollment(self, state, caller)?;
 
         // Any step can be rejected, and a rejected command must change nothing. So the steps change
         // a copy of the state.
@@ -130,7 +117,31 @@ struct Enrollment<'a> {
     token: Option<EnrollmentToken>,
 }
 
+/// Finds the command's enrollment token, if it has one, and the author of its events.
+fn new_enrollment<'a>(
+    command: &'a EnrollCluster,
+    state: &State,
+    caller: &Principal,
+) -> Result<Enrollment<'a>, Rejection> {
+    let token = match command.enrollment_token_digest.as_ref() {
+        [] => None,
+        digest => Some(state.management.enrollment_tokens.find(digest, state.time)?.clone()),
+    };
+    let author = match &token {
+        Some(token) => Principal::TokenOwner(Arc::from(token_name(&id_of(&token.digest)))),
+        None if command.by_agent => Principal::TokenOwner(Arc::from(agent_name(&command.id))),
+        None => caller.clone(),
+    };
+    Ok(Enrollment {
+        command,
+        agent_secret: secret::read("agent_secret_digest", &command.agent_secret_digest)?,
+        caller: author,
+        token,
+    })
+}
+
 impl Enrollment<'_> {
+    /// The ID of the enrollment token, which is empty without a token.
     fn token_id(&self) -> String {
         self.token.as_ref().map(|token| id_of(&token.digest)).unwrap_or_default()
     }
@@ -145,9 +156,9 @@ impl Enrollment<'_> {
             && self.token.as_ref().is_some_and(|token| token.uses > 0)
     }
 
-    /// Checks who gives a registered cluster its first agent. That agent confirms the cluster's locks,
-    /// so the role `licenseAdmin` is not enough. The caller needs an enrollment
-    /// token, the secret of the cluster's pachd, or the permission of a `clusterAdmin`.
+    /// Checks who gives a registered cluster its first agent. That agent confirms the cluster's
+    /// locks, so the role `licenseAdmin` is not enough. The caller needs an enrollment token, the
+    /// secret of the cluster's pachd, or the permission of a `clusterAdmin`.
     fn check_first_agent(&self, state: &State, cluster: &Cluster) -> Result<(), Rejection> {
         let has_agent = state.management.clusters.get(&self.command.id).is_some();
         if !state.has(Feature::Conditions) || has_agent {
@@ -162,7 +173,8 @@ impl Enrollment<'_> {
         state.auth.require_if_on(&self.caller, &[Permission::ClusterModifyBindings])
     }
 
-    /// Checks the enrollment token and counts its use. Without a token, checks the caller's permissions.
+    /// Checks the enrollment token and counts its use. Without a token, checks the caller's
+    /// permissions.
     fn authorize(&self, state: &mut State) -> Result<(), Rejection> {
         let has_clients = !self.command.clients.is_empty();
         if has_clients && !state.auth.is_on() {
@@ -205,8 +217,8 @@ impl Enrollment<'_> {
         Ok(())
     }
 
-    /// A copy of a cluster has the secret of the original's agent, and would give the original its own
-    /// addresses. An administrator can tell the two apart, but this server cannot.
+    /// A copy of a cluster has the secret of the original's agent, and would give the original its
+    /// own addresses. An administrator can tell the two apart, but this server cannot.
     fn check_is_only_agent(&self, state: &State) -> Result<(), Rejection> {
         if !state.has(Feature::AgentSettings) {
             return Ok(());
@@ -440,8 +452,8 @@ impl Enrollment<'_> {
     }
 
     /// Sets the attributes of the token, and then the attributes that the caller has requested.
-    /// Attributes decide which policies apply. So the holder of a token may add only attributes that
-    /// neither contradict the token nor select other policies.
+    /// Attributes decide which policies apply. So the holder of a token may add only attributes
+    /// that neither contradict the token nor select other policies.
     fn set_attributes(&self, state: &mut State) -> Result<(), Rejection> {
         let token_change =
             attribute_change(self.token.as_ref().and_then(|token| token.attributes.as_ref()));

@@ -53,7 +53,8 @@ impl State {
         Ok(())
     }
 
-    /// Puts the server's own entry back into the fleet, if it was deleted or has got another secret.
+    /// Puts the server's own entry back into the fleet, if it was deleted or has got another
+    /// secret.
     pub(crate) fn repair_own_registration(&mut self, caller: &Principal) {
         if !self.has(Feature::Conditions) {
             return;
@@ -66,6 +67,7 @@ impl State {
         if is_taken || self.fleet.accepts_secret(OWN_ID, &own.secret, self.time) {
             return;
         }
+
         let entry = AddCluster {
             id: OWN_ID.to_owned(),
             address: OWN_ADDRESS.to_owned(),

@@ -1,4 +1,7 @@
 //! Label selectors in Kubernetes syntax, such as `team=data,env in (prod, test),!legacy`.
+//!
+//! Commas separate the *terms* of a selector, all of which must hold. A parsed term is a
+//! *requirement*.
 
 pub(crate) mod index;
 pub(crate) mod keyed;
@@ -15,8 +18,8 @@ use crate::{State, limits};
 /// Keys of selectors for the attributes with these names, which no label can have.
 pub const REGION: &str = "region";
 pub const TIER: &str = "tier";
-/// The key for a cluster's ID. It is no valid key of a label, so no label can imitate it, and a release
-/// that does not know it refuses the selector instead of ignoring the term.
+/// The key for a cluster's ID. It is no valid key of a label, so no label can imitate it, and a
+/// release that does not know it refuses the selector instead of ignoring the term.
 pub const CLUSTER_ID: &str = "cluster:id";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +103,11 @@ impl Requirement {
             (text, Condition::Exists)
         };
 
+        Requirement::checked(key, condition)
+    }
+
+    /// The requirement, if its key and its values are valid.
+    fn checked(key: &str, condition: Condition) -> Option<Requirement> {
         let key = key.trim();
         if key == CLUSTER_ID {
             return Some(Requirement {
@@ -107,18 +115,23 @@ impl Requirement {
                 condition: condition.with_decoded_ids()?,
             });
         }
+
         let are_valid = match &condition {
             Condition::Exists | Condition::Absent => true,
             Condition::In(values) | Condition::NotIn(values) => {
                 values.iter().all(|value| is_label_value(value))
             }
         };
-        (is_label_key(key) && are_valid).then(|| Requirement { key: key.to_owned(), condition })
+        if !is_label_key(key) || !are_valid {
+            return None;
+        }
+        Some(Requirement { key: key.to_owned(), condition })
     }
 }
 
 impl Condition {
-    /// Every cluster has an ID, so a condition without values would be a mistake that selects all or none.
+    /// Every cluster has an ID, so a condition without values would be a mistake that selects all
+    /// or none.
     fn with_decoded_ids(self) -> Option<Condition> {
         let decode = |ids: BTreeSet<String>| {
             ids.iter().map(|id| named_clusters::decode(id)).collect::<Option<_>>()

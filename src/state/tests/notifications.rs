@@ -453,9 +453,9 @@ fn an_end_without_a_recovery_has_its_cause() {
          270 attributes a maintenance=18000\n310 attributes a tier=test"
     );
     expect![[r#"
-        incident 1 (ClusterLost a) ends without a recovery after 1h03m: the cluster was muted for 1h00m: moving
-        incident 2 (ClusterLost a) ends without a recovery after 10m00s: the cluster is in maintenance for 30m00s
-        incident 3 (ClusterLost a) ends without a recovery after 10m00s: a less severe incident replaces it"#]]
+        incident 1 (ClusterLost a) ends without a recovery after 3h19m: the cluster was muted for 1h00m: moving
+        incident 2 (ClusterLost a) ends without a recovery after 4h29m: the cluster is in maintenance for 30m00s
+        incident 3 (ClusterLost a) ends without a recovery after 5h09m: a less severe incident replaces it"#]]
     .assert_eq(&ends(&monitored(&script, 311)).join("\n"));
 }
 

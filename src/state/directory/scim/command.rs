@@ -1,4 +1,8 @@
 //! Stores one SCIM request, completely or not at all.
+//!
+//! A *resource* is a user or a group, and its *revision* is the log index of the last change of its
+//! content. A command names the revision from which it was computed, or 0 for a new resource. A
+//! command without content deletes its resource, if that exists.
 
 use muster_log::{
     Absence, ChangeScimResource, MemberChanges, Rejection, RejectionKind, ScimContent, ScimKind,
@@ -13,7 +17,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::DirectoryView;
 use crate::level::Feature;
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 impl ReplicatedCommand for ChangeScimResource {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -107,32 +111,52 @@ fn check_room(
     Ok(())
 }
 
+/// Creates a resource, or replaces the content of the `stored` one.
 fn store(
     command: &ChangeScimResource,
     state: &mut State,
     content: &ScimContent,
     stored: Option<ScimResource>,
 ) {
-    let mut resource = stored.unwrap_or(
-        ScimResource { id: command.id, kind: command.kind().into(), ..ScimResource::default() }
-            .with_created(state.time),
-    );
+    let mut resource = stored.unwrap_or_else(|| new_resource(command, state.time));
+    let connector = command.connector_id.as_str();
+
+    // A rename is found by comparing with the stored content, so it is handled first.
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
     } else {
-        state.directory_handler().follow_scim_rename(&command.connector_id, &resource, content);
+        state.directory_handler().follow_scim_rename(connector, &resource, content);
     }
+    store_content(state, connector, &mut resource, content);
+    update_accounts(command, state, &resource);
+}
+
+fn new_resource(command: &ChangeScimResource, now: LogTime) -> ScimResource {
+    ScimResource { id: command.id, kind: command.kind().into(), ..ScimResource::default() }
+        .with_created(now)
+}
+
+/// Stores the resource with this content. Unchanged content keeps its revision.
+fn store_content(
+    state: &mut State,
+    connector: &str,
+    resource: &mut ScimResource,
+    content: &ScimContent,
+) {
     if resource.content.as_ref() != Some(content) {
         resource.content = Some(content.clone());
         resource.revision = state.index;
     }
     resource.set_modified(state.time);
-    state.directories.of_mut(&command.connector_id).scim.set(resource.clone());
+    state.directories.of_mut(connector).scim.set(resource.clone());
+}
 
+/// Passes a user's activation or deactivation, or a group's changed members, on to the accounts.
+fn update_accounts(command: &ChangeScimResource, state: &mut State, resource: &ScimResource) {
     if command.kind() == ScimKind::User {
-        state.directory_handler().follow_scim_user(&command.connector_id, &resource);
+        state.directory_handler().follow_scim_user(&command.connector_id, resource);
     } else if let Some(members) = &command.members {
-        GroupChange::new(command, &resource).apply(state, members);
+        GroupChange::new(command, resource).apply(state, members);
     }
 }
 
@@ -149,6 +173,7 @@ fn remember_names(group: &mut ScimResource, new: &ScimContent) {
     group.earlier_names.truncate(limits::SCIM_EARLIER_NAMES_MAX);
 }
 
+/// Deletes a resource with its memberships, and queues the removals for the affected accounts.
 fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource) {
     if stored.kind() == ScimKind::Group {
         let remove_all = MemberChanges { replaces_all: true, ..MemberChanges::default() };

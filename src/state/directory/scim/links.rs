@@ -1,5 +1,8 @@
 //! Links SCIM users to the accounts of their connector. A link outlasts a rename, because Entra ID
 //! renames a user in the request that deactivates it.
+//!
+//! The *evidence* for a link is the attribute that matches, see [`MatchedAttribute`]. An account
+//! has at most one SCIM user, but a SCIM user can have several accounts.
 
 use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
 
@@ -50,7 +53,8 @@ impl<'a> AccountNames<'a> {
         if self.all().any(|name| UserName::are_same(name, &content.name)) {
             return Some(MatchedAttribute::UserName);
         }
-        // The primary address is the first one. Others are often forwarded, or shared with colleagues.
+        // The primary address is the first one. Others are often forwarded, or shared with
+        // colleagues.
         let count = if self.entry.has(Feature::ExactIdentities) { 1 } else { usize::MAX };
         if content.emails.iter().take(count).any(|email| UserName::are_same(email, self.email)) {
             return Some(MatchedAttribute::Email);
@@ -96,6 +100,14 @@ fn is_leftover_of(entry: AppliedEntry, user: &ScimResource, account: &Account) -
         && AccountNames::of(entry, account).matched_by(user) == Some(MatchedAttribute::Email)
 }
 
+/// The user name and the primary address of `new`, as far as they are valid and `old` lacks them.
+fn added_names<'a>(old: &ScimContent, new: &'a ScimContent) -> Vec<&'a String> {
+    let mut names: Vec<&String> = [&new.name].into_iter().chain(new.emails.first()).collect();
+    names.retain(|name| **name != old.name && !old.emails.contains(name));
+    names.retain(|name| limits::check_text("name", name, limits::PRINCIPAL_BYTES_MAX).is_ok());
+    names
+}
+
 fn is_active(user: &ScimResource) -> bool {
     !content_of(user).is_inactive
 }
@@ -132,8 +144,8 @@ impl DirectoryHandler<'_> {
         }
     }
 
-    /// Lets administrators find a renamed user by the new name. It is only an alias, because SCIM does not
-    /// say which name the next login will have.
+    /// Lets administrators find a renamed user by the new name. It is only an alias, because SCIM
+    /// does not say which name the next login will have.
     pub(super) fn follow_scim_rename(
         &mut self,
         connector: &str,
@@ -144,12 +156,7 @@ impl DirectoryHandler<'_> {
             return;
         }
 
-        let old = content_of(user);
-        let mut new_names: Vec<&String> =
-            [&new.name].into_iter().chain(new.emails.first()).collect();
-        new_names.retain(|name| **name != old.name && !old.emails.contains(name));
-        new_names
-            .retain(|name| limits::check_text("name", name, limits::PRINCIPAL_BYTES_MAX).is_ok());
+        let new_names = added_names(content_of(user), new);
         if new.is_inactive || new_names.is_empty() {
             return;
         }
@@ -227,8 +234,8 @@ impl DirectoryHandler<'_> {
 }
 
 impl DirectoryView<'_> {
-    /// Whether `user` is inactive and has the exact ID of another account. A name or an address that it
-    /// shares with this account then has a new owner.
+    /// Whether `user` is inactive and has the exact ID of another account. A name or an address
+    /// that it shares with this account then has a new owner.
     fn is_other_leaver(self, user: &ScimResource, key: AccountRef<'_>) -> bool {
         if !self.entry.has(Feature::ExactIdentities) {
             return false;

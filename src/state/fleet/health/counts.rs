@@ -1,4 +1,7 @@
 //! Numbers of clusters by state, region and tier, and the clusters that are not healthy.
+//!
+//! A *group* is one combination of region and tier. The counts are updated with each change of a
+//! cluster, so that reading them needs no pass over the fleet.
 
 use std::sync::Arc;
 
@@ -91,7 +94,8 @@ impl ClusterCounts {
         self.groups.iter().map(|((region, tier), it)| (region.as_ref(), tier.as_ref(), it))
     }
 
-    /// The IDs of clusters that are LOST, MISSING, LATE or RECOVERING, in this order, after a position.
+    /// The IDs of clusters that are LOST, MISSING, LATE or RECOVERING, in this order, after a
+    /// position.
     pub fn unhealthy_after(
         &self,
         position: Option<(Status, &str)>,

@@ -1,6 +1,7 @@
 //! Sums up the timeline of a cluster, and merges its oldest periods into daily totals.
 //!
-//! Days are in UTC, like the months of reports. Merging therefore never changes the figures of a month.
+//! Days are in UTC, like the months of reports. Merging therefore never changes the figures of a
+//! month.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -24,8 +25,8 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Millionths of a time span in which the cluster was up, rounded down. Planned and excused time
-    /// count as neither up nor down. `None` if there is no other time.
+    /// Millionths of a time span in which the cluster was up, rounded down. Planned and excused
+    /// time count as neither up nor down. `None` if there is no other time.
     pub fn up_ppm(&self, span: Duration) -> Option<u32> {
         let expected = span.saturating_sub(self.planned + self.excused);
         let up = expected.saturating_sub(self.down + self.absent);
@@ -105,11 +106,11 @@ impl Timeline {
     /// Moves the periods of the oldest downtime into the daily totals.
     pub(crate) fn merge_oldest_downtime(&mut self) {
         let length = self.periods.chunk_by(are_adjacent).next().map_or(0, <[Downtime]>::len);
-        // Alarms need the recent periods. A downtime with very many therefore loses them one at a time,
-        // and is counted with its remaining ones.
+        // Alarms need the recent periods. A downtime with very many therefore loses them one at a
+        // time, and is counted with its remaining ones.
         let is_complete = length <= limits::DOWNTIMES_MAX / 2;
-        let merged: Vec<Downtime> =
-            self.periods.drain(..if is_complete { length } else { 1 }).collect();
+        let count = if is_complete { length } else { 1 };
+        let merged: Vec<Downtime> = self.periods.drain(..count).collect();
         let (Some(first), Some(last)) = (merged.first(), merged.last()) else { return };
 
         let mut is_counted = false;
@@ -120,11 +121,9 @@ impl Timeline {
             let totals = Totals::of_downtime(&merged, &(start..end));
             let mut day = self.take_day(start);
             day.set_end(end);
-            day.set_down(day.down() + totals.down);
-            day.set_silent(day.silent() + totals.absent);
-            day.set_excused(day.excused() + totals.excused);
-            day.set_planned(day.planned() + totals.planned);
+            add_durations(&mut day, &totals);
 
+            // A downtime counts on its first day, and is marked as continued on the later ones.
             if totals.downtimes > 0 && is_complete {
                 if is_counted {
                     day.is_continued = true;
@@ -137,6 +136,11 @@ impl Timeline {
             start = end;
         }
 
+        self.delete_excess_days();
+    }
+
+    /// Deletes the oldest daily totals beyond the limit.
+    fn delete_excess_days(&mut self) {
         let excess = self.days.len().saturating_sub(limits::DAY_TOTALS_MAX);
         if let Some(forgotten) = self.days.drain(..excess).next_back() {
             self.known_since = forgotten.end();
@@ -148,6 +152,13 @@ impl Timeline {
         let same_day = self.days.pop_if(|day| day.start().next_midnight() == start.next_midnight());
         same_day.unwrap_or(DayTotals::default().with_start(start))
     }
+}
+
+fn add_durations(day: &mut DayTotals, totals: &Totals) {
+    day.set_down(day.down() + totals.down);
+    day.set_silent(day.silent() + totals.absent);
+    day.set_excused(day.excused() + totals.excused);
+    day.set_planned(day.planned() + totals.planned);
 }
 
 fn are_adjacent(earlier: &Downtime, later: &Downtime) -> bool {

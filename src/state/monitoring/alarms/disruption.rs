@@ -1,11 +1,11 @@
-//! Regions, or the whole fleet, in which most clusters have trouble at the same time. They probably have
-//! one cause, such as the network to this server or their common issuer. The clusters still get their own
-//! incidents. Those with the *common trouble* share the page of the disruption. When most of them confirm
-//! another trouble, they share a new page.
+//! Regions, or the whole fleet, in which most clusters have trouble at the same time. They probably
+//! have one cause, such as the network to this server or their common issuer. The clusters still
+//! get their own incidents. Those with the *common trouble* share the page of the disruption. When
+//! most of them confirm another trouble, they share a new page.
 //!
 //! A disruption needs about three minutes of trouble, so that restarting all clusters or all agents
-//! notifies nobody. Reported failures start it when the outage of one cluster is confirmed. Absences start it
-//! when most clusters have been absent for as long as a confirmation takes.
+//! notifies nobody. Reported failures start it when the outage of one cluster is confirmed.
+//! Absences start it when most clusters have been absent for as long as a confirmation takes.
 
 use muster_log::{
     AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, IncidentUpdate, Severity,
@@ -49,8 +49,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// Starts or escalates a disruption, if most clusters share the trouble that one has just confirmed.
-    /// `known` is the trouble that this cluster had confirmed before.
+    /// Starts or escalates a disruption, if most clusters share the trouble that one has just
+    /// confirmed. `known` is the trouble that this cluster had confirmed before.
     pub(crate) fn disrupt_by_outage(&mut self, id: &str, known: Option<Trouble>, trouble: Trouble) {
         if !self.entry.has(Feature::ChangingDisruptions) {
             return self.disrupt_by_outage_at_level_9(id, known, trouble);
@@ -71,6 +71,7 @@ impl Monitor<'_> {
     }
 
     /// The problem that a disruption should quote, if the trouble of this cluster is a common one.
+    /// The text is empty for an absence.
     fn shared_problem(
         &self,
         scope: &Scope,
@@ -82,7 +83,10 @@ impl Monitor<'_> {
         if let Some(open) = open
             && let Some(start) = starts_about(open, trouble).next()
         {
-            return self.is_part_of(open, cluster, trouble).then(|| start.event().reason.clone());
+            if !self.is_part_of(open, cluster, trouble) {
+                return None;
+            }
+            return Some(start.event().reason.clone());
         }
         if !share.can_start_disruption() || self.is_covered_by_fleet(scope) {
             return None;
@@ -90,7 +94,8 @@ impl Monitor<'_> {
 
         if trouble == Trouble::Absence {
             // Absences start a disruption only through `observe_absent_majority`.
-            return (open.is_some() && share.is_mostly_absent()).then(String::new);
+            let escalates = open.is_some() && share.is_mostly_absent();
+            return if escalates { Some(String::new()) } else { None };
         }
         if share.failing.clusters <= share.absent.clusters {
             return None;
@@ -110,6 +115,8 @@ impl Monitor<'_> {
         *scope != Scope::Fleet && (is_imminent || self.disruption(&Scope::Fleet).is_some())
     }
 
+    /// Records since when most clusters of a scope are absent, and announces that once it has
+    /// lasted for the confirmation time.
     fn observe_absent_majority(&mut self, scope: &Scope, share: Share) {
         let Some(majority) = self.monitoring.absent_majority(scope) else {
             let majority = AbsentMajority {
@@ -122,6 +129,7 @@ impl Monitor<'_> {
         if majority.is_announced || self.is_covered_by_fleet(scope) {
             return;
         }
+
         let observed = self.monitoring.outages.available_time(
             scope.subject(),
             majority.since(),
@@ -216,8 +224,8 @@ impl Monitor<'_> {
         self.incident_handler().resolve(scope.incident_kind(), scope.subject(), end);
     }
 
-    /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any other
-    /// cluster needs its own page, because that of the disruption may be acknowledged.
+    /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any
+    /// other cluster needs its own page, because that of the disruption may be acknowledged.
     fn is_part_of(&self, disruption: &Incident, cluster: &Cluster, trouble: Trouble) -> bool {
         let Some(start) = starts_about(disruption, trouble).next() else { return false };
         let began = start.event().time();
@@ -237,8 +245,8 @@ impl Monitor<'_> {
         own.any(|spell| spell.start <= began)
     }
 
-    /// The page that the alarm of a cluster shares with a disruption. Each severity has its own page, so
-    /// that a critical cluster never disappears in a warning.
+    /// The page that the alarm of a cluster shares with a disruption. Each severity has its own
+    /// page, so that a critical cluster never disappears in a warning.
     pub(crate) fn disruption_page(&self, cluster: &Cluster, severity: Severity) -> Option<String> {
         if !self.entry.has(Feature::ChangingDisruptions) {
             return self.disruption_page_at_level_9(cluster, severity);

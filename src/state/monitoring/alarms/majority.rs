@@ -1,4 +1,8 @@
 //! Counts whether most clusters of a region or of the fleet have trouble at this moment.
+//!
+//! A cluster has *trouble* if it is *absent*, which means that its heartbeats are missing, or
+//! *failing*, which means that it reports a failure. The server's own registration is not counted.
+//! `disruption` turns the counts into incidents.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +18,12 @@ use crate::monitoring::Evaluator;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
-/// The most unhealthy clusters that are searched for the common problem, which limits the time for one entry.
+/// The most unhealthy clusters that are searched for the common problem, which limits the time for
+/// one entry.
 const SEARCHED_MAX: usize = 10_000;
 
-/// What can be disrupted. The fleet sorts first, because its disruption stands for those of its regions.
+/// What can be disrupted. The fleet sorts first, because its disruption stands for those of its
+/// regions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     Fleet,
@@ -49,8 +55,8 @@ impl Scope {
     }
 }
 
-/// The severity of a disruption that affects a cluster of this tier. A cluster without a tier may be in
-/// production, and a fleet without tiers has no other way to page.
+/// The severity of a disruption that affects a cluster of this tier. A cluster without a tier may
+/// be in production, and a fleet without tiers has no other way to page.
 pub(crate) fn disruption_severity(tier: &str) -> Severity {
     if tier == PRODUCTION || tier.is_empty() { Severity::Critical } else { Severity::Warning }
 }
@@ -61,10 +67,12 @@ pub(crate) struct Share {
     pub(crate) clusters: u64,
     pub(crate) absent: Affected,
     pub(crate) failing: Affected,
-    /// Of the fleet: the trouble is that of one large region, and the other regions work.
+    /// Whether the trouble is that of one large region, while the others work. Only the share of
+    /// the fleet sets this.
     is_regional: bool,
 }
 
+/// The clusters of a scope that have one kind of trouble.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Affected {
     pub(crate) clusters: u64,
@@ -90,7 +98,8 @@ impl Share {
         self.troubled() > self.clusters / 2 && !self.is_regional
     }
 
-    /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
+    /// Only the start needs a minimum size, so the maintenance of a few clusters ends no
+    /// disruption.
     pub(crate) fn can_start_disruption(self) -> bool {
         self.clusters >= CLUSTERS_MIN && self.is_mostly_troubled()
     }
@@ -100,7 +109,15 @@ impl Share {
     }
 }
 
+/// Whether there are clusters outside the worst region, and at most half of them have trouble.
+fn is_trouble_regional(fleet: Share, regions: &BTreeMap<Scope, Share>) -> bool {
+    let worst = regions.values().max_by_key(|share| share.troubled()).copied().unwrap_or_default();
+    let other_clusters = fleet.clusters - worst.clusters;
+    other_clusters > 0 && fleet.troubled() - worst.troubled() <= other_clusters / 2
+}
+
 impl Fleet {
+    /// The share of each region, and that of the whole fleet.
     pub(crate) fn shares(&self) -> BTreeMap<Scope, Share> {
         let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
         let own = own.map(Cluster::counted_by);
@@ -127,9 +144,7 @@ impl Fleet {
         }
 
         let mut fleet = shares.remove(&Scope::Fleet).unwrap_or_default();
-        let worst = shares.values().max_by_key(|it| it.troubled()).copied().unwrap_or_default();
-        let others = fleet.clusters - worst.clusters;
-        fleet.is_regional = others > 0 && fleet.troubled() - worst.troubled() <= others / 2;
+        fleet.is_regional = is_trouble_regional(fleet, &shares);
         shares.insert(Scope::Fleet, fleet);
         shares
     }
@@ -143,7 +158,8 @@ impl Fleet {
                 continue;
             }
             if let Some(component) = cluster.health.timeline().unplanned_liveness().failure() {
-                by_component.entry(component).or_insert((0, cluster.problem())).0 += 1;
+                let (count, _) = by_component.entry(component).or_insert((0, cluster.problem()));
+                *count += 1;
             }
         }
         by_component.into_values().max().map(|(_, problem)| problem.to_owned()).unwrap_or_default()
@@ -151,16 +167,17 @@ impl Fleet {
 }
 
 impl Evaluator<'_> {
-    /// Whether a cluster that makes a disruption critical has been absent for longer than a restart takes.
+    /// Whether a cluster that makes a disruption critical has been absent for longer than a restart
+    /// takes.
     pub(super) fn has_critical_absence(self, fleet: &Fleet, scope: &Scope) -> bool {
         let mut unhealthy = fleet.counts.unhealthy_after(None);
         for (_, id) in unhealthy.by_ref().take(SEARCHED_MAX) {
             let Some(cluster) = fleet.get(id) else { continue };
-            let counts = disruption_severity(cluster.tier()) == Severity::Critical
+            let is_relevant = disruption_severity(cluster.tier()) == Severity::Critical
                 && !cluster.is_muted()
                 && !cluster.is_own_registration(id)
                 && scope.region().is_none_or(|region| region == cluster.region());
-            if !counts || cluster.health.timeline().unplanned_liveness() != Liveness::Absent {
+            if !is_relevant || cluster.health.timeline().unplanned_liveness() != Liveness::Absent {
                 continue;
             }
 

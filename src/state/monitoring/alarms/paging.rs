@@ -9,9 +9,9 @@
 //! That alarm lasts until the cluster is *stable*: it has been up for about 3 minutes. The next
 //! outage is then a new incident, so an acknowledgement covers one outage.
 //!
-//! An unbroken absence and a deliberate pause follow the state of the cluster, which allows for long
-//! intervals. They raise a warning at MISSING, which is urgent from LOST on, and ends with the first good
-//! heartbeat.
+//! An unbroken absence and a deliberate pause follow the state of the cluster, which allows for
+//! long intervals. They raise a warning at MISSING, which is urgent from LOST on, and ends with the
+//! first good heartbeat.
 //!
 //! A minute is here a grace period, which lasts a minute by default.
 
@@ -33,7 +33,8 @@ use crate::time::{DurationExt as _, LogTime};
 /// Trouble within this time adds up.
 const WINDOW: Duration = Duration::from_mins(15);
 
-/// Rule 1. It is longer than a restart of two minutes, and the fourth failed heartbeat in a row reaches it.
+/// Rule 1. It is longer than a restart of two minutes, and the fourth failed heartbeat in a row
+/// reaches it.
 const DOWN_IN_A_ROW: Duration = Duration::from_secs(150);
 
 /// Rule 2. Six failed heartbeats reach it, also if each comes a few seconds early.
@@ -43,7 +44,8 @@ const DOWN_IN_WINDOW: Duration = Duration::from_secs(330);
 const NOT_UP_IN_WINDOW: Duration = Duration::from_mins(10);
 const NOT_UP_INTERVALS: u64 = 3;
 
-/// It needs a fourth good heartbeat, which may be a little late.
+/// How long a cluster must be up to be stable. That needs a fourth good heartbeat, which may be a
+/// little late.
 const STABLE_AFTER: Duration = Duration::from_secs(195);
 
 impl Evaluator<'_> {
@@ -134,7 +136,7 @@ impl Evaluator<'_> {
             let needs_no_confirmation =
                 component == Component::Paused || cluster.health.is_locked_out();
             let has_lasted = needs_no_confirmation && new.status >= Status::Missing;
-            return has_lasted.then_some(Trouble::Down(component));
+            return if has_lasted { Some(Trouble::Down(component)) } else { None };
         }
 
         if new.overdue {
@@ -152,12 +154,13 @@ impl Evaluator<'_> {
         if new.flapping && !cluster.has_agent() && new.status == Status::Missing {
             return None;
         }
-        // After reported failures, the state is worse than the absence alone. One late heartbeat is no news.
+        // After reported failures, the state is worse than the absence alone. One late heartbeat is
+        // no news.
         let follows_failures = !cluster.problem().is_empty();
         let missing = self.report_absence(cluster).next_status(Status::Late, LogTime::NEVER);
         let has_lasted =
             !follows_failures || missing.is_some_and(|(_, at)| next.is_due_or_schedule(at, now));
-        has_lasted.then_some(Trouble::Absence)
+        if has_lasted { Some(Trouble::Absence) } else { None }
     }
 
     /// The current trouble of a cluster, if one of the three rules holds.
@@ -175,7 +178,8 @@ impl Evaluator<'_> {
                 return None;
             }
             let time_left = self.time_left_until_rule_3(cluster, &spells)?;
-            return next.is_due_or_schedule(now + time_left, now).then_some(Trouble::Absence);
+            let is_due = next.is_due_or_schedule(now + time_left, now);
+            return if is_due { Some(Trouble::Absence) } else { None };
         }
 
         let trouble = Trouble::Down(new.liveness.failure()?);
@@ -188,12 +192,14 @@ impl Evaluator<'_> {
             return Some(trouble);
         }
 
-        // An unbroken outage waits for MISSING, which is due about now, so that receivers get that event.
+        // An unbroken outage waits for MISSING, which is due about now, so that receivers get that
+        // event.
         spells.retain(|spell| spell.trouble != Trouble::Absence);
         let is_due = new.status >= Status::Missing || spells.iter().any(|spell| !spell.is_current);
-        (is_due && self.is_down_too_long(&spells)).then_some(trouble)
+        if is_due && self.is_down_too_long(&spells) { Some(trouble) } else { None }
     }
 
+    /// Whether rule 1 or 2 holds for this trouble, without the failures of other components.
     fn is_confirmed_alone(self, cluster: &Cluster, trouble: Trouble) -> bool {
         let Trouble::Down(component) = trouble else { return false };
         let mut spells = self.recent_spells(cluster, self.last_report(cluster));
@@ -221,12 +227,13 @@ impl Evaluator<'_> {
         Some(self.time_left(&unplanned, needed))
     }
 
-    /// How much the spells lack of the `needed` time. An outage that has paged and ended still counts,
-    /// but a single restart after it is not enough for another page.
+    /// How much the spells lack of the `needed` time. An outage that has paged and ended still
+    /// counts, but a single restart after it is not enough for another page.
     fn time_left(self, spells: &[Spell], needed: Duration) -> Duration {
         let in_total = needed.saturating_sub(total(spells, |_| true));
-        let of_news = self.confirmation_time().saturating_sub(total(spells, |it| !it.is_settled));
-        in_total.max(of_news)
+        let of_unsettled =
+            self.confirmation_time().saturating_sub(total(spells, |it| !it.is_settled));
+        in_total.max(of_unsettled)
     }
 
     fn is_stable(self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> bool {

@@ -1,4 +1,7 @@
 //! The part of a cluster's timeline that counts towards a page.
+//!
+//! The rules in `paging` add up the trouble within a *window*, which is the last 15 minutes by
+//! default. Each period of the timeline that counts becomes a [`Spell`].
 
 use std::time::Duration;
 
@@ -43,6 +46,7 @@ impl Evaluator<'_> {
         let mut periods = cluster.health.timeline().periods.iter().rev().peekable();
         while let Some(period) = periods.next() {
             let end = period.end().unwrap_or(until).min(until);
+            // The cluster was up wherever one period does not end at the start of the next.
             is_current &= period.end() == later_start;
             later_start = Some(period.start());
 
@@ -57,18 +61,9 @@ impl Evaluator<'_> {
                 Liveness::Absent => Trouble::Absence,
             };
 
-            let mut start = period.start();
-            if trouble == Trouble::Down(Component::License) {
-                start = start.max(self.license_expired_until());
-            }
-            // As for LOST, an absence counts from the last heartbeat, unless the next one was merely late.
-            let interval = self.interval(cluster);
-            if trouble == Trouble::Absence && end - start > interval {
-                let earlier_end = periods.peek().and_then(|earlier| earlier.end());
-                start =
-                    (start - interval.min(self.grace())).max(earlier_end.unwrap_or(LogTime::NEVER));
-            }
-            start = start.max(window_start);
+            let earlier_end = periods.peek().and_then(|earlier| earlier.end());
+            let start = self.spell_start(cluster, trouble, period.start(), end, earlier_end);
+            let start = start.max(window_start);
             if start > end {
                 continue;
             }
@@ -92,6 +87,28 @@ impl Evaluator<'_> {
         spells
     }
 
+    /// From when the trouble of a period counts. `earlier_end` is the end of the period before it.
+    fn spell_start(
+        self,
+        cluster: &Cluster,
+        trouble: Trouble,
+        start: LogTime,
+        end: LogTime,
+        earlier_end: Option<LogTime>,
+    ) -> LogTime {
+        if trouble == Trouble::Down(Component::License) {
+            return start.max(self.license_expired_until());
+        }
+
+        // As for LOST, an absence counts from the last heartbeat, unless the next one was merely late.
+        let interval = self.interval(cluster);
+        if trouble == Trouble::Absence && end - start > interval {
+            let backdated = start - interval.min(self.grace());
+            return backdated.max(earlier_end.unwrap_or(LogTime::NEVER));
+        }
+        start
+    }
+
     /// The troubles that have led to a confirmed outage.
     pub(crate) fn contributing_troubles(self, cluster: &Cluster) -> Vec<Trouble> {
         if !self.entry.has(Feature::ElapsedDowntime) {
@@ -100,7 +117,7 @@ impl Evaluator<'_> {
 
         let mut spells = self.recent_spells(cluster, self.entry.time);
         spells.retain(|spell| !spell.is_settled);
-        // A late heartbeat does not prepare anybody for the death of the agent.
+        // A late heartbeat does not prepare anybody for the loss of the agent.
         if total(&spells, |spell| spell.trouble == Trouble::Absence) < self.confirmation_time() {
             spells.retain(|spell| spell.trouble != Trouble::Absence);
         }
@@ -117,7 +134,8 @@ impl Evaluator<'_> {
         is_recent.then_some(failure.problem.as_str())
     }
 
-    /// The expiry of Muster's own license has one incident for the whole fleet. Returns when that ended.
+    /// The expiry of Muster's own license has one incident for the whole fleet. Returns when that
+    /// ended: `NEVER` without such an incident, and `MAX` while it is open.
     pub(crate) fn license_expired_until(self) -> LogTime {
         let mut incidents = self.incidents.of_subject(IncidentKind::License, "");
         let expired = incidents.rfind(|it| it.problem().kind() == FleetEventKind::LicenseExpired);

@@ -1,7 +1,8 @@
 //! Records what changes about a cluster, and keeps its incidents equal to its problems.
 //!
-//! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded once:
-//! as the update of an incident if it opens, escalates or resolves one, and otherwise on its own.
+//! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded
+//! once: as the update of an incident if it opens, escalates or resolves one, and otherwise on its
+//! own.
 
 use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
@@ -30,8 +31,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem that an
-    /// incident names, even if the health stays the same.
+    /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem
+    /// that an incident names, even if the health stays the same.
     pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
         if !self.entry.has(Feature::Timelines) {
             return self.record_arrival_at_level_7(id, arrival);
@@ -71,8 +72,8 @@ impl Monitor<'_> {
         self.update_incidents(id, facts);
     }
 
-    /// Acts on a change of the alarm. This precedes the cluster's incident, which may share the page of
-    /// a disruption.
+    /// Acts on a change of the alarm. This precedes the cluster's incident, which may share the
+    /// page of a disruption.
     fn follow_alarm(&mut self, id: &str, old: Option<Alarm>, new: Option<Alarm>, now: LogTime) {
         let paging = new.filter(|alarm| alarm.is_paging());
         let known = old.filter(|alarm| alarm.is_paging()).map(|alarm| alarm.trouble);
@@ -95,8 +96,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
-    /// changes an incident is the event of that change.
+    /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact
+    /// that changes an incident is the event of that change.
     pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
         if !self.entry.has(Feature::Incidents) {
             return;
@@ -147,21 +148,7 @@ impl Monitor<'_> {
             self.record_event(overrun);
         }
 
-        // Another condition needs another remedy, and an acknowledgement must not hide it.
-        if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
-            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
-        {
-            let end = closure(incident, "replaced", "another condition has failed");
-            self.incident_handler().resolve(IncidentKind::ClusterUnprotected, id, end);
-        }
-
-        if cluster.health.has_confirmed_outage()
-            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterFlapping, id)
-        {
-            let end = closure(incident, "replaced", "the cluster has a confirmed outage");
-            take(&mut facts, &[FleetEventKind::ClusterFlappingEnded]);
-            self.incident_handler().resolve(IncidentKind::ClusterFlapping, id, end);
-        }
+        self.close_replaced_incidents(id, cluster, &mut facts);
 
         let is_waiting = self.evaluator().awaits_fresh_evidence(cluster);
         let held_back_by = silenced_by.or(is_waiting.then_some("maintenance"));
@@ -180,6 +167,30 @@ impl Monitor<'_> {
                 suppressed: reason.unwrap_or_default().to_owned(),
                 ..fact
             });
+        }
+    }
+
+    /// Closes the incidents whose place another incident of the cluster takes.
+    fn close_replaced_incidents(
+        &mut self,
+        id: &str,
+        cluster: &Cluster,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        // Another condition needs another remedy, and an acknowledgement must not hide it.
+        if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
+        {
+            let end = closure(incident, "replaced", "another condition has failed");
+            self.incident_handler().resolve(IncidentKind::ClusterUnprotected, id, end);
+        }
+
+        if cluster.health.has_confirmed_outage()
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterFlapping, id)
+        {
+            let end = closure(incident, "replaced", "the cluster has a confirmed outage");
+            take(facts, &[FleetEventKind::ClusterFlappingEnded]);
+            self.incident_handler().resolve(IncidentKind::ClusterFlapping, id, end);
         }
     }
 
@@ -276,14 +287,23 @@ impl Evaluator<'_> {
             return event;
         }
 
+        self.with_status_details(event, cluster, old)
+    }
+
+    /// Adds the states, the cause and the missing heartbeats to the event about a new state.
+    fn with_status_details(self, event: FleetEvent, cluster: &Cluster, old: Status) -> FleetEvent {
+        let status = cluster.health.status;
+        let is_unobserved = event.kind() == FleetEventKind::ClusterUnobserved;
         let unreachable =
             self.monitoring.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
         let cause = self.cause(cluster, self.entry.time);
         let (reason, last_problem) = self.reported_problems(cluster, &cause);
+
         // The heartbeats that have reported that problem are not missing.
         let last_seen =
             if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
         let last_seen = last_seen.max(cluster.created_at);
+
         let event = FleetEvent {
             last_problem: last_problem.unwrap_or_default().to_owned(),
             previous: old.name().to_owned(),

@@ -1,7 +1,7 @@
 //! Keeps the incident of a cluster equal to its alarm.
 //!
-//! The incident always names the current problem, but notifies again only if it becomes more severe, if
-//! the cluster becomes LOST, or for a trouble that is new to the incident.
+//! The incident always names the current problem, but notifies again only if it becomes more
+//! severe, if the cluster becomes LOST, or for a trouble that is new to the incident.
 
 use muster_log::{FleetEvent, FleetEventKind as Kind, Incident, IncidentKind, Severity};
 use muster_types::component::Component;
@@ -138,7 +138,7 @@ impl Monitor<'_> {
         event
     }
 
-    /// The failures that have led to a new incident are no news later.
+    /// Records the troubles that have led to a notification, so that they cause no further one.
     fn note_troubles(&mut self, id: &str, cluster: &Cluster, alarm: Alarm) {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
@@ -167,7 +167,8 @@ impl Monitor<'_> {
     }
 }
 
-/// An operator who pauses pachd needs no notification about that.
+/// Whether the incident has not had this trouble yet. An operator who pauses pachd needs no
+/// notification about that.
 fn is_new(incident: &Incident, trouble: Trouble) -> bool {
     let mut known = incident.troubles.iter().map(|name| Trouble::named(name));
     match trouble {

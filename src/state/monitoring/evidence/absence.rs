@@ -161,6 +161,8 @@ impl Absence {
             let first = ranges.last().map_or(first, |(_, last)| first.max(last.saturating_add(1)));
             let mut last = end.whole(self.interval());
 
+            // Short outages together excuse one heartbeat for each started interval of their
+            // duration.
             if outage.duration() < self.short_below {
                 short_duration = short_duration.saturating_add(outage.duration().max(TICK));
                 let allowance =

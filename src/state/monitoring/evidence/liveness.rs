@@ -1,8 +1,8 @@
 //! What heartbeats and their absence prove about a cluster, and how that enters its timeline.
 //!
-//! A reported problem proves that the cluster is down. Absence proves nothing, because the agent or the
-//! network may have failed. If a cluster has an agent, only the agent's reports count, because pachd
-//! sends its hourly heartbeat even while users cannot work.
+//! A reported problem proves that the cluster is down. Absence proves nothing, because the agent or
+//! the network may have failed. If a cluster has an agent, only the agent's reports count, because
+//! pachd sends its hourly heartbeat even while users cannot work.
 
 use muster_log::{AgentReport, Downtime, DowntimeCause, ProbeResult};
 use muster_types::component::Component;
@@ -20,6 +20,7 @@ use crate::monitoring::cluster_health::evaluation::Earliest;
 use crate::monitoring::{Evaluator, Monitor};
 use crate::time::{LogTime, TICK};
 
+/// The detail of a probe whose failure is ignored.
 const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";
 
 impl Evaluator<'_> {
@@ -43,8 +44,8 @@ impl Evaluator<'_> {
             && self.interval_ms(cluster).0 < INTERVAL_DEFAULT_MS
     }
 
-    /// Whether the agent is silent, so that a heartbeat of pachd changes nothing. An agent that only
-    /// monitors its cluster counts as removed after a day.
+    /// Whether the agent is silent, so that a heartbeat of pachd changes nothing. An agent that
+    /// only monitors its cluster counts as removed after a day.
     pub(crate) fn waits_for_agent(self, cluster: &Cluster, now: LogTime) -> bool {
         if !self.is_pachd_ignored(cluster) || !cluster.health.timeline().liveness().is_unknown() {
             return false;
@@ -72,8 +73,8 @@ impl Evaluator<'_> {
         Absence::new(last, interval, self.grace(), Vec::new()).status(now) >= Status::Late
     }
 
-    /// Whether Muster itself was away when the heartbeat was due. After a short restart, the first
-    /// heartbeats arrive before the new leader has recorded that outage.
+    /// Whether Muster itself was unavailable when the heartbeat was due. After a short restart, the
+    /// first heartbeats arrive before the new leader has recorded that outage.
     fn was_due_in_restart(self, cluster: &Cluster) -> bool {
         if !self.entry.has(Feature::WholeOutages) {
             return false;
@@ -183,7 +184,8 @@ impl Evaluator<'_> {
             cluster.health.change_irregular(|it| it.has_ignored_report = false);
         }
 
-        // A probe that cannot run, as after a restart of the agent, does not show that its warning is over.
+        // A probe that cannot run, as after a restart of the agent, does not show that its warning
+        // is over.
         let earlier = cluster.report.iter().flat_map(|earlier| &earlier.probes);
         for warning in earlier.filter(|probe| has_outcome(probe, ProbeOutcome::Warning)) {
             let is_open = |probe: &ProbeResult| probe.name == warning.name && is_undecided(probe);
@@ -196,9 +198,9 @@ impl Evaluator<'_> {
         corrected
     }
 
-    /// Whether the only problem is the issuer, which is usually Muster, and Muster has had an outage
-    /// since the previous report. The next report is believed in any case, so that frequent elections
-    /// cannot hide a real failure.
+    /// Whether the only problem is the issuer, which is usually Muster, and Muster has had an
+    /// outage since the previous report. The next report is believed in any case, so that frequent
+    /// elections cannot hide a real failure.
     fn blames_own_outage(self, cluster: &Cluster, report: &AgentReport, now: LogTime) -> bool {
         let Some(component) = Component::of_problem(&report.problem) else { return false };
         let failed = report.probes.iter().filter(|it| has_outcome(it, ProbeOutcome::Failed));
@@ -280,6 +282,7 @@ fn is_undecided(probe: &ProbeResult) -> bool {
         && ![TURNED_OFF, NO_URL].contains(&probe.detail.as_str())
 }
 
+/// The report without its problem, and with each failed probe marked as not checked.
 fn without_failure(report: &AgentReport) -> AgentReport {
     let mut report = AgentReport { problem: String::new(), ..report.clone() };
     for probe in &mut report.probes {

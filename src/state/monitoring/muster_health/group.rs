@@ -1,4 +1,7 @@
 //! The incidents about the group as a whole: its license, its registration and a restore.
+//!
+//! The *quota* is the number of clusters that may be registered. Each of these incidents exists
+//! once, so its subject is empty.
 
 use std::time::Duration;
 
@@ -19,9 +22,8 @@ const LICENSE_NOTICES: [(u64, Severity); 4] = [
 ];
 
 impl State {
-    /// Keeps the incidents that are not about one cluster equal to the problems.
+    /// Opens, updates and resolves the incidents that are not about one cluster.
     pub(crate) fn evaluate_group(&mut self) {
-        use FleetEventKind::{RestoreConfirmed, RestoreQuarantined};
         if !self.has(Feature::Incidents) {
             return self.evaluate_group_at_level_2();
         }
@@ -29,22 +31,18 @@ impl State {
         let was_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
         let license = license_problem(self);
         let quota = quota_event(self, was_quota_near);
-        let quarantine = self.quarantine.is_active().then(|| FleetEvent {
-            current: self.quarantine.witness().to_owned(),
-            ..plain_event(RestoreQuarantined, Severity::Critical)
-        });
+        let quarantine = quarantine_problem(self);
         let unregistered = registration_problem(self);
 
         let mut monitor = self.monitor();
         monitor.close_removed_regions();
         monitor.update_disruptions();
         monitor.record_address_outage();
-
         monitor.update_member_incidents();
 
         let mut incidents = self.incident_handler();
         incidents.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
-            plain_event(RestoreConfirmed, Severity::Info)
+            plain_event(FleetEventKind::RestoreConfirmed, Severity::Info)
         });
         incidents.update_all(
             IncidentKind::Registration,
@@ -90,9 +88,23 @@ pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
     let limit = licensed.map_or(supported, |max| max.min(supported));
 
     let percent = if was_near { 70 } else { 80 };
-    (clusters > 0 && clusters * 100 >= limit * percent).then(|| FleetEvent {
+    let is_near = clusters > 0 && clusters * 100 >= limit * percent;
+    if !is_near {
+        return None;
+    }
+    Some(FleetEvent {
         current: limit.to_string(),
         ..plain_event(FleetEventKind::QuotaNear, Severity::Warning)
+    })
+}
+
+fn quarantine_problem(state: &State) -> Option<FleetEvent> {
+    if !state.quarantine.is_active() {
+        return None;
+    }
+    Some(FleetEvent {
+        current: state.quarantine.witness().to_owned(),
+        ..plain_event(FleetEventKind::RestoreQuarantined, Severity::Critical)
     })
 }
 

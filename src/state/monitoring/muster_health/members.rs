@@ -1,4 +1,9 @@
 //! Events and incidents about replicas that join, leave or do not respond.
+//!
+//! A *member* is a replica of the group. The leader reports the state of all members with
+//! `EvaluateFleet`.
+
+use std::collections::BTreeSet;
 
 use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, IncidentKind, Severity};
 
@@ -26,6 +31,7 @@ impl Monitor<'_> {
         let known = std::mem::replace(&mut self.monitoring.members, members.to_vec());
 
         self.monitoring.update_disconnected_regions(now);
+        // The first report has nothing to be compared with.
         if known.is_empty() {
             return;
         }
@@ -56,7 +62,7 @@ impl Monitor<'_> {
         }
     }
 
-    /// A removed replica cannot report the end of its problems.
+    /// Closes the incidents of a removed replica, which cannot report the end of its problems.
     fn resolve_removed_replica(&mut self, name: &str) {
         for kind in
             [IncidentKind::ReplicaUnreachable, IncidentKind::Certificate, IncidentKind::AuditFile]
@@ -69,6 +75,7 @@ impl Monitor<'_> {
         }
     }
 
+    /// Closes the incidents of disconnected regions that have no replica any more.
     pub(super) fn close_removed_regions(&mut self) {
         if !self.entry.has(Feature::PlannedRestarts) {
             return;
@@ -88,28 +95,13 @@ impl Monitor<'_> {
         }
     }
 
+    /// Opens and resolves the incidents about disconnected regions and unreachable replicas.
     pub(super) fn update_member_incidents(&mut self) {
         use FleetEventKind as Event;
-        let is_open = |kind, subject: &str| self.incidents.find_open(kind, subject).is_some();
 
-        let mut regions = disconnected(&self.monitoring.members);
-        regions.retain(|region| {
-            self.monitoring.members.iter().any(|it| it.region == *region && !it.restarting)
-        });
-
-        // An open incident lasts until its link is steady, so that a flapping link pages once.
-        for region in self.monitoring.members.iter().map(|member| member.region.as_str()) {
-            let mut members =
-                self.monitoring.members.iter().filter(|member| member.region == region);
-            if is_open(IncidentKind::RegionDisconnected, region)
-                && members.all(|member| member.unreachable || member.unsteady)
-            {
-                regions.insert(region);
-            }
-        }
-
+        let regions = self.regions_needing_incident();
         let replicas = self.monitoring.members.iter().filter(|it| {
-            if is_open(IncidentKind::ReplicaUnreachable, &it.name) {
+            if self.incidents.find_open(IncidentKind::ReplicaUnreachable, &it.name).is_some() {
                 return it.unreachable || it.unsteady;
             }
             // The incident of a disconnected region covers its replicas.
@@ -134,6 +126,26 @@ impl Monitor<'_> {
                 ..incident.problem().clone()
             },
         );
+    }
+
+    /// The regions that are disconnected, unless all their replicas are restarting.
+    fn regions_needing_incident(&self) -> BTreeSet<&str> {
+        let mut regions = disconnected(&self.monitoring.members);
+        regions.retain(|region| {
+            self.monitoring.members.iter().any(|it| it.region == *region && !it.restarting)
+        });
+
+        // An open incident lasts until its link is steady, so that a flapping link pages once.
+        for region in self.monitoring.members.iter().map(|member| member.region.as_str()) {
+            let mut members =
+                self.monitoring.members.iter().filter(|member| member.region == region);
+            let is_open =
+                self.incidents.find_open(IncidentKind::RegionDisconnected, region).is_some();
+            if is_open && members.all(|member| member.unreachable || member.unsteady) {
+                regions.insert(region);
+            }
+        }
+        regions
     }
 }
 

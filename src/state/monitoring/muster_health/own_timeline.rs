@@ -1,5 +1,8 @@
 //! The availability of Muster itself. Its `outages` are kept only for as long as they can excuse a
 //! heartbeat, so reports need a timeline, as for a cluster.
+//!
+//! Muster is down while it is stopped or has no quorum, and while its public address fails. A
+//! *witness* is a cluster whose trouble confirms a failure of that address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +34,8 @@ impl Monitoring {
     }
 
     pub(crate) fn record_own_downtime(&mut self, outage: Outage) {
-        // Around an election, only the time between two reports is known, which is mostly not downtime.
+        // Around an election, only the time between two reports is known, which is mostly not
+        // downtime.
         let is_election = outage.duration() <= GAP_MAX && outage.duration() < self.grace();
         if is_election {
             return;
@@ -44,7 +48,8 @@ impl Monitoring {
 }
 
 impl Monitor<'_> {
-    /// Starts the timeline with the last evidence that the group is available, unless it has started.
+    /// Starts the timeline with the last evidence that the group is available, unless it has
+    /// started.
     pub(crate) fn start_own_timeline(&mut self) {
         if !self.entry.has(Feature::YearOfHistory) {
             return;
@@ -75,14 +80,19 @@ impl Monitor<'_> {
         }
     }
 
-    /// The replicas may only be unable to reach their own address. So a cluster must blame its issuer,
-    /// or most of those whose heartbeats are due must be silent.
+    /// When the current outage of the public address began, if clusters confirm one.
     fn address_outage_start(&self) -> Option<LogTime> {
         let problems = self.incidents.open_of(IncidentKind::ReplicaProblem);
         let about_address =
             problems.filter(|it| ADDRESS_PROBLEMS.contains(&it.problem().current.as_str()));
         let opened = about_address.map(|it| it.opened()).min()?;
+        self.first_witnessed_trouble(opened)
+    }
 
+    /// The start of the earliest trouble that confirms an incident which was `opened` at this time.
+    /// The replicas may only be unable to reach their own address. So a cluster must blame its
+    /// issuer, or most of those whose heartbeats are due must be silent.
+    fn first_witnessed_trouble(&self, opened: LogTime) -> Option<LogTime> {
         let mut blaming = Vec::new();
         let mut silent = Vec::new();
         let mut working = 0;

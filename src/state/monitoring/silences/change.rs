@@ -1,4 +1,8 @@
 //! The command that creates, changes and ends silences.
+//!
+//! Each change removes its `old` silence, which must still be stored, and adds its `new` one. An
+//! *immediate* silence is stored in each of its clusters, and a *planned* one is stored once, by
+//! name. An *occurrence* is one run of a recurring silence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +72,7 @@ impl ReplicatedCommand for ChangeSilences {
     }
 }
 
+/// Collects the changes of a command before any is stored, so that a rejection changes nothing.
 #[derive(Default)]
 struct CheckedChanges<'a> {
     /// The new attributes of each cluster, with the last change of them.
@@ -143,6 +148,7 @@ impl<'a> CheckedChanges<'a> {
         Ok(())
     }
 
+    /// The working copy of the attributes of a cluster. Notes `change` as their last change.
     fn attributes(
         &mut self,
         id: &'a str,
@@ -158,7 +164,8 @@ impl<'a> CheckedChanges<'a> {
 
     fn apply(self, monitor: &mut Monitor<'_>, principal: &str) {
         let now = monitor.entry.time;
-        // This comes first, so that a cluster which moves into the planned silence is silenced throughout.
+        // This comes first, so that a cluster which moves into the planned silence is silenced
+        // throughout.
         if let Some((name, new)) = self.planned {
             monitor.replace_planned(name, new, principal, now);
         }
@@ -182,6 +189,7 @@ impl<'a> CheckedChanges<'a> {
     }
 }
 
+/// Checks a planned silence, and returns it as it will be stored, with its selector.
 fn checked_planned(
     record: &SilenceRecord,
     state: &State,
@@ -196,20 +204,25 @@ fn checked_planned(
     }
 
     let selector = check_planned(record, state, now)?;
-    // A start in the past would turn earlier downtime of further clusters into maintenance.
-    let keeps_start = stored.map(|it| &it.silence).is_some_and(|old| {
+    let start = effective_start(stored.map(|stored| &stored.silence), &new, now);
+    Ok((new.between(start, new.lasts_until(), now), selector))
+}
+
+/// When the `new` silence starts. Only one that continues the `old` silence can start in the past,
+/// because any other would turn earlier downtime of further clusters into maintenance.
+fn effective_start(old: Option<&Silence>, new: &Silence, now: LogTime) -> LogTime {
+    let keeps_start = old.is_some_and(|old| {
         old.start() == new.start()
             && old.target == new.target
             && old.is_maintenance == new.is_maintenance
     });
-    let start = if keeps_start {
+    if keeps_start {
         new.start()
     } else if new.is_waiting() {
         new.start().max(now)
     } else {
         now
-    };
-    Ok((new.between(start, new.lasts_until(), now), selector))
+    }
 }
 
 /// An occurrence ends when it is replaced by one without any length.

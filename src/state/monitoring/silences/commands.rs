@@ -1,4 +1,7 @@
 //! Checks a planned silence, and stores or ends it as a whole.
+//!
+//! The commands call a planned silence a *maintenance* or a *window*. A silence is *waiting* before
+//! its start. An *occurrence* is one run of a silence with a schedule.
 
 use muster_log::{
     EndMaintenance, Rejection, RejectionKind, SilenceRecord, StartMaintenance, reply,
@@ -66,6 +69,7 @@ pub(super) fn check_planned(
     Ok(selector)
 }
 
+/// Checks the fields that [`is_extended`] lists.
 fn check_extensions(silence: &SilenceRecord, state: &State) -> Result<(), Rejection> {
     if !state.has(Feature::Incidents) {
         return Err(rejection::new(RejectionKind::CommandIncomplete));
@@ -79,7 +83,10 @@ fn check_extensions(silence: &SilenceRecord, state: &State) -> Result<(), Reject
     if silence.schedule.is_empty() != silence.duration().is_zero() {
         return Err(invalid("duration", "it must be given if and only if there is a schedule"));
     }
+    check_listed_clusters(silence, state)
+}
 
+fn check_listed_clusters(silence: &SilenceRecord, state: &State) -> Result<(), Rejection> {
     if !silence.clusters.is_empty() && !silence.selector.is_empty() {
         return Err(invalid("selector", "it cannot be combined with IDs"));
     }
@@ -95,9 +102,12 @@ fn check_extensions(silence: &SilenceRecord, state: &State) -> Result<(), Reject
         state.has(Feature::IndependentSilences)
             && stored.is_some_and(|it| it.silence.ids().contains(id))
     };
-    let unknown =
-        silence.clusters.iter().find(|id| state.fleet.get(id).is_none() && !was_listed(id));
-    unknown.map_or(Ok(()), |id| Err(cluster_unknown(id)))
+    for id in &silence.clusters {
+        if state.fleet.get(id).is_none() && !was_listed(id) {
+            return Err(cluster_unknown(id));
+        }
+    }
+    Ok(())
 }
 
 /// The times of a silence, for the audit log.
@@ -172,9 +182,12 @@ impl ReplicatedCommand for EndMaintenance {
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let silence = &state.monitoring.planned_silences.get(&self.name)?.silence;
+        if !silence.recurs() {
+            return None;
+        }
         let change =
             if self.deletes_schedule { "deletes the schedule" } else { "ends one occurrence" };
-        silence.recurs().then(|| change.to_owned())
+        Some(change.to_owned())
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
@@ -187,8 +200,12 @@ impl ReplicatedCommand for EndMaintenance {
         }
 
         let now = state.time;
-
-        let new = recurs.then(|| (old.silence.between(now, now, now), old.selector.clone()));
+        let new = if recurs {
+            // An occurrence ends when it is replaced by one without any length.
+            Some((old.silence.between(now, now, now), old.selector.clone()))
+        } else {
+            None
+        };
         state.monitor().replace_planned(&self.name, new, caller.name(), now);
         Ok(DONE)
     }

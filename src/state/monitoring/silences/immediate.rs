@@ -1,5 +1,9 @@
 //! The silences that a cluster stores itself, and the summary in its attributes, which the
 //! evaluation of its health reads.
+//!
+//! These silences are called *immediate*. The *summary* has two parts: the `maintenance_*` fields
+//! describe the running maintenance that ends last, and the fields about muting describe the last
+//! to end of the silences that are no maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +37,8 @@ impl Attributes {
         self.silences.push(new);
     }
 
+    /// Removes the first to end of the silences for which another of the same kind lasts at least
+    /// as long.
     fn remove_redundant_silence(&mut self) {
         let is_redundant = |silence: &&Silence| {
             self.silences.iter().any(|other| {
@@ -118,15 +124,17 @@ impl<'a> Evaluator<'a> {
             new.clears_muted = cluster.is_muted();
             return false;
         };
-        new.sets_muted = !attributes.is_some_and(|it| {
+        let is_summary_current = attributes.is_some_and(|it| {
             it.muted && it.muted_until.known() == other.end() && it.mute_reason == other.reason
         });
+        new.sets_muted = !is_summary_current;
         true
     }
 }
 
 impl Monitor<'_> {
-    /// A selector cannot change all of its clusters in one entry, so their next evaluations do that.
+    /// Updates the summary of a cluster that a silence mutes. A selector cannot change all of its
+    /// clusters in one entry, so their next evaluations do that.
     pub(crate) fn set_muted(&mut self, id: &str) {
         let Some(cluster) = self.fleet.get(id) else { return };
         let mut attributes = cluster.attributes.as_deref().cloned().unwrap_or_default();
@@ -182,18 +190,15 @@ impl Monitor<'_> {
         for (id, new) in changed {
             let old = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref());
             let old = old.map(|it| it.silences.as_slice()).unwrap_or_default();
-            for silence in
-                old.iter().filter(|it| !it.is_muted_attribute() && !new.silences.contains(it))
-            {
+
+            for silence in silences_missing_from(old, &new.silences) {
                 let continues = silence.is_running(now)
                     && new.silences.iter().any(|it| it.has_name_of(silence));
                 if !continues {
                     ended.entry(silence.name.clone()).or_default().insert(id);
                 }
             }
-            for silence in
-                new.silences.iter().filter(|it| !it.is_muted_attribute() && !old.contains(it))
-            {
+            for silence in silences_missing_from(&new.silences, old) {
                 started
                     .entry((&silence.name, silence.lasts_until(), &silence.reason))
                     .or_default()
@@ -214,6 +219,16 @@ impl Monitor<'_> {
             self.record_event(event.with_duration(end - now));
         }
     }
+}
+
+/// The `silences` that `others` lacks. The attribute `muted` is left out, as it has no own events.
+fn silences_missing_from<'a>(
+    silences: &'a [Silence],
+    others: &[Silence],
+) -> impl Iterator<Item = &'a Silence> {
+    silences
+        .iter()
+        .filter(move |silence| !silence.is_muted_attribute() && !others.contains(silence))
 }
 
 pub(crate) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -> FleetEvent {

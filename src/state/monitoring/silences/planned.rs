@@ -92,16 +92,23 @@ impl PlannedSilences {
         if self.silences.is_empty() {
             return None;
         }
-        let by_selector =
-            self.other_index.matching(cluster.selectable_labels()).max().and_then(|end| {
-                let mut indexed =
-                    self.iter().filter(|it| it.position.is_some() && !it.silence.is_maintenance);
-                // The selector of a silence has no IDs.
-                indexed
-                    .find(|it| it.silence.lasts_until() == end && cluster.matches("", &it.selector))
-            });
+
+        let by_selector = self.longest_selecting(cluster);
         let by_id = self.naming(cluster).filter(|it| !it.is_waiting() && !it.is_maintenance);
-        by_id.chain(by_selector.map(|it| &it.silence)).max_by_key(|it| it.lasts_until())
+        by_id.chain(by_selector).max_by_key(|it| it.lasts_until())
+    }
+
+    /// Of the silences in `other_index` that select the cluster, the one that ends last.
+    fn longest_selecting(&self, cluster: &Cluster) -> Option<&Silence> {
+        let end = self.other_index.matching(cluster.selectable_labels()).max()?;
+        let mut indexed = self
+            .iter()
+            .filter(|planned| planned.position.is_some() && !planned.silence.is_maintenance);
+        // The selector of a silence has no IDs, so the cluster's ID can be left empty.
+        let longest = indexed.find(|planned| {
+            planned.silence.lasts_until() == end && cluster.matches("", &planned.selector)
+        })?;
+        Some(&longest.silence)
     }
 
     /// The starts and ends of all maintenance of the cluster that is not waiting.
@@ -121,8 +128,8 @@ impl PlannedSilences {
         self.periods_of(cluster).map(|(_, end)| end).max()
     }
 
-    /// The earliest start of the maintenance in which the cluster is at `now`; [`LogTime::NEVER`] if
-    /// it is not known.
+    /// The earliest start of the maintenance in which the cluster is at `now`; [`LogTime::NEVER`]
+    /// if it is not known.
     pub(crate) fn start_for(&self, cluster: &Cluster, now: LogTime) -> LogTime {
         let running = self.periods_of(cluster).filter(|(_, end)| *end > now);
         running.map(|(start, _)| start).min().unwrap_or(LogTime::NEVER)

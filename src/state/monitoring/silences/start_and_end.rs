@@ -1,5 +1,5 @@
-//! Starts and ends planned silences. A recurring silence stores the times of only one
-//! *occurrence*. The leader sends the start of the next one, so no rule here depends on time zone data.
+//! Starts and ends planned silences. A recurring silence stores the times of only one *occurrence*.
+//! The leader sends the start of the next one, so no rule here depends on time zone data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ fn is_within(silence: &Silence, now: LogTime) -> bool {
     (silence.start()..silence.lasts_until()).contains(&now)
 }
 
-/// Whether the `new` silence extends the `old` one: both run, for the same clusters. A silence with a
-/// schedule keeps its own start, because the next occurrence is computed from it.
+/// Whether the `new` silence extends the `old` one: both run, for the same clusters. A silence with
+/// a schedule keeps its own start, because the next occurrence is computed from it.
 fn continues(old: &Silence, new: &Silence, now: LogTime) -> bool {
     is_within(old, now)
         && is_within(new, now)
@@ -68,18 +68,18 @@ impl Monitor<'_> {
             }
         }
 
-        for parsed in self.silences_where(|it| it.must_start(now)) {
-            let new = (parsed.silence.clone(), parsed.selector.clone());
-            self.replace_planned(&parsed.silence.name, Some(new), "", now);
+        for planned in self.silences_where(|it| it.must_start(now)) {
+            let new = (planned.silence.clone(), planned.selector.clone());
+            self.replace_planned(&planned.silence.name, Some(new), "", now);
         }
     }
 
     /// Ends the silences whose time is over. Only those that recur are kept.
     pub(crate) fn end_planned(&mut self, now: LogTime) {
-        for parsed in self.silences_where(|it| it.must_end(now)) {
-            let recurs = parsed.silence.recurs();
-            let new = recurs.then(|| (parsed.silence.clone(), parsed.selector.clone()));
-            self.replace_planned(&parsed.silence.name, new, "", now);
+        for planned in self.silences_where(|it| it.must_end(now)) {
+            let recurs = planned.silence.recurs();
+            let new = recurs.then(|| (planned.silence.clone(), planned.selector.clone()));
+            self.replace_planned(&planned.silence.name, new, "", now);
         }
     }
 
@@ -90,8 +90,8 @@ impl Monitor<'_> {
         self.monitoring.planned_silences.iter().filter(|it| is_wanted(it)).map(Arc::clone).collect()
     }
 
-    /// Replaces or deletes a silence, and records what starts or ends by that. The new silence runs if
-    /// `now` is within its times.
+    /// Replaces or deletes a silence, and records what starts or ends by that. The new silence runs
+    /// if `now` is within its times.
     pub(crate) fn replace_planned(
         &mut self,
         name: &str,
@@ -103,19 +103,16 @@ impl Monitor<'_> {
         let stopped = old.as_ref().map(|it| &it.silence).filter(|it| !it.is_waiting());
 
         let ids = new.as_ref().map(|(it, _)| it.ids()).unwrap_or_default();
-        let former = old.iter().flat_map(|it| it.silence.ids());
-        for id in former.filter(|id| !ids.contains(id)) {
-            self.change_silence_names(id, |names| names.remove(name));
-        }
-        for id in ids {
-            self.change_silence_names(id, |names| names.insert(name.to_owned()));
-        }
+        let former_ids = old.as_ref().map(|old| old.silence.ids()).unwrap_or_default();
+        self.move_silence_name(name, former_ids, ids);
 
         let mut started = None;
         if let Some((mut silence, selector)) = new {
             let end = silence.lasts_until();
             silence = silence.between(silence.start(), end, now);
-            started = (!silence.is_waiting()).then(|| silence.clone());
+            if !silence.is_waiting() {
+                started = Some(silence.clone());
+            }
             // An extension keeps the start, or the planned time before it would count as downtime.
             if let Some(extended) = stopped
                 && continues(extended, &silence, now)
@@ -129,6 +126,16 @@ impl Monitor<'_> {
         if stopped.is_some() || started.is_some() {
             self.record_silence_events(name, stopped, started.as_ref(), principal, now);
             self.fleet.all_changed();
+        }
+    }
+
+    /// Leaves the name of a silence in the attributes of exactly the clusters with these `ids`.
+    fn move_silence_name(&mut self, name: &str, former_ids: &[String], ids: &[String]) {
+        for id in former_ids.iter().filter(|id| !ids.contains(id)) {
+            self.change_silence_names(id, |names| names.remove(name));
+        }
+        for id in ids {
+            self.change_silence_names(id, |names| names.insert(name.to_owned()));
         }
     }
 
@@ -154,14 +161,13 @@ impl Monitor<'_> {
 
         if let Some(silence) = started {
             let is_punctual = now - silence.start() < PUNCTUAL_DELAY_MAX;
+            let counted_from = if is_punctual { silence.start() } else { now };
             let event = FleetEvent {
                 current: silence.target_text(),
                 reason: silence.reason.clone(),
                 ..event(FleetEventKind::MaintenanceStarted)
             };
-            self.record_event(event.with_duration(
-                silence.lasts_until() - if is_punctual { silence.start() } else { now },
-            ));
+            self.record_event(event.with_duration(silence.lasts_until() - counted_from));
         }
     }
 

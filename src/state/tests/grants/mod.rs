@@ -90,7 +90,11 @@ impl ScriptLine<'_> {
         Grant {
             client_id: self.text("client"),
             connector_id: by.to_owned(),
-            person: Some(Person { email: user.clone(), user_id: user, ..Person::default() }),
+            person: Some(Person {
+                email: user.clone(),
+                user_id: self.values.get("uid").map_or(user, |id| (*id).to_owned()),
+                ..Person::default()
+            }),
             scopes: vec!["openid".to_owned()],
             session_id: self.text("session"),
             ..Grant::default()
