@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use muster_proto::v1::ReencryptedSecrets;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::output::Failure;
 use crate::client::connect::Invocation;
@@ -50,7 +50,19 @@ fn result_text(done: &ReencryptedSecrets) -> String {
     text
 }
 
-fn result_json(done: &ReencryptedSecrets) -> Value {
-    let left = done.left.iter().map(|it| json!({ "secret": it.secret, "reason": it.reason }));
-    json!({ "reencrypted": done.reencrypted, "left": left.collect::<Vec<_>>() })
+#[derive(Serialize)]
+struct ReencryptedJson<'a> {
+    reencrypted: &'a [String],
+    left: Vec<SecretLeftJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct SecretLeftJson<'a> {
+    secret: &'a str,
+    reason: &'a str,
+}
+
+fn result_json(done: &ReencryptedSecrets) -> ReencryptedJson<'_> {
+    let left = done.left.iter().map(|it| SecretLeftJson { secret: &it.secret, reason: &it.reason });
+    ReencryptedJson { reencrypted: &done.reencrypted, left: left.collect() }
 }

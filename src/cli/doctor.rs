@@ -4,7 +4,7 @@ use clap::Args;
 use muster_base::release::Release;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorRequest};
 use muster_text::escape::escape_line;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::Code;
 
 use crate::client::connect::Invocation;
@@ -27,6 +27,12 @@ pub(crate) struct Doctor {
     remote: Remote,
 }
 
+#[derive(Serialize)]
+struct ChecksJson<'a> {
+    ready: bool,
+    checks: Vec<CheckJson<'a>>,
+}
+
 impl Doctor {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut checks = self.fetch(invocation).await?;
@@ -46,8 +52,8 @@ impl Doctor {
         self.remote.output.print(
             || output::lines(checks.iter().flat_map(lines)),
             || {
-                let checks: Vec<Value> = checks.iter().map(check_json).collect();
-                json!({"ready": is_ready, "checks": checks})
+                let checks = checks.iter().map(check_json).collect();
+                ChecksJson { ready: is_ready, checks }
             },
         )?;
         if failed > 0 {
@@ -109,15 +115,29 @@ fn lines(check: &DoctorCheck) -> Vec<String> {
     lines
 }
 
-fn check_json(check: &DoctorCheck) -> Value {
-    let findings = check.findings.iter().map(|finding| {
-        json!({
-            "severity": finding.severity,
-            "text": finding.text,
-            "remedy": finding.remedy,
-            "command": finding.command,
-            "added_in": finding.added_in,
-        })
+#[derive(Serialize)]
+struct CheckJson<'a> {
+    name: &'a str,
+    goal: &'a str,
+    findings: Vec<FindingJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct FindingJson<'a> {
+    severity: &'a str,
+    text: &'a str,
+    remedy: &'a str,
+    command: &'a str,
+    added_in: &'a str,
+}
+
+fn check_json(check: &DoctorCheck) -> CheckJson<'_> {
+    let findings = check.findings.iter().map(|finding| FindingJson {
+        severity: &finding.severity,
+        text: &finding.text,
+        remedy: &finding.remedy,
+        command: &finding.command,
+        added_in: &finding.added_in,
     });
-    json!({"name": check.name, "goal": check.goal, "findings": findings.collect::<Vec<_>>()})
+    CheckJson { name: &check.name, goal: &check.goal, findings: findings.collect() }
 }

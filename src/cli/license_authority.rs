@@ -11,7 +11,7 @@ use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_text::file_name;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
@@ -213,17 +213,27 @@ impl Inspect {
     }
 }
 
+#[derive(Serialize)]
+struct InspectionJson<'a> {
+    signed_by: Option<&'a String>,
+    expires: Option<String>,
+    expired: Option<bool>,
+    customer: Option<&'a String>,
+    max_clusters: Option<u64>,
+    grace_days: Option<u32>,
+}
+
 /// Values that are untrusted or unreadable are null.
-fn inspection_json(inspection: &Inspection, now: &Timestamp) -> Value {
+fn inspection_json<'a>(inspection: &'a Inspection, now: &Timestamp) -> InspectionJson<'a> {
     let claims = inspection.claims.as_ref().ok();
-    json!({
-        "signed_by": inspection.signed_by.as_ref().ok(),
-        "expires": claims.map(|claims| claims.expiry.to_string()),
-        "expired": claims.map(|claims| claims.is_expired(now)),
-        "customer": claims.map(|claims| &claims.customer),
-        "max_clusters": claims.and_then(|claims| claims.max_clusters),
-        "grace_days": claims.and_then(|claims| claims.grace_days),
-    })
+    InspectionJson {
+        signed_by: inspection.signed_by.as_ref().ok(),
+        expires: claims.map(|claims| claims.expiry.to_string()),
+        expired: claims.map(|claims| claims.is_expired(now)),
+        customer: claims.map(|claims| &claims.customer),
+        max_clusters: claims.and_then(|claims| claims.max_clusters),
+        grace_days: claims.and_then(|claims| claims.grace_days),
+    }
 }
 
 fn format_inspection(inspection: &Inspection, now: &Timestamp) -> String {

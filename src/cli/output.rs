@@ -13,6 +13,8 @@ use std::thread;
 use std::time::Duration;
 
 use muster_text::escape::{escape, escape_controls};
+use serde::Serialize;
+use serde_json::Value;
 
 /// Limits printing a failure: the process must exit even if nothing reads its standard error.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -257,6 +259,17 @@ fn mode_if_shared(file: &File) -> Option<u32> {
 /// Writes data to standard output. A closed pipe is not a failure.
 pub fn data(text: &str) -> Result<(), Failure> {
     stream(text).map(drop)
+}
+
+/// All JSON and YAML output passes through a [`Value`], which sorts the keys.
+pub fn to_json(value: impl Serialize) -> Value {
+    // This fails for maps with compound keys, which no output has.
+    serde_json::to_value(value).unwrap_or_default()
+}
+
+/// Indented JSON with a newline at the end.
+pub fn json_text(value: impl Serialize) -> String {
+    format!("{:#}\n", to_json(value))
 }
 
 /// The values as lines.

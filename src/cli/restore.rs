@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use muster_proto::v1::{
     ConfirmRestoreRequest, RestoreOrigin, RestoreStatus, RestoreStatusRequest, StrayCluster,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::output::{self, Failure};
 use crate::arguments::confirm;
@@ -52,6 +52,12 @@ async fn fetch_status(server: &Server) -> Result<RestoreStatus, Failure> {
     })
 }
 
+#[derive(Serialize)]
+struct ConfirmationJson {
+    quarantined: bool,
+    was: bool,
+}
+
 impl Confirm {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect_for_plan(invocation).await?;
@@ -71,7 +77,7 @@ impl Confirm {
             }
             Format::Table => "nothing to confirm\n".to_owned(),
             Format::Json => {
-                format!("{:#}\n", json!({ "quarantined": false, "was": was_quarantined }))
+                output::json_text(ConfirmationJson { quarantined: false, was: was_quarantined })
             }
         })
     }
@@ -137,26 +143,42 @@ fn stray_row(stray: &StrayCluster) -> [String; 4] {
     [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
 }
 
-fn status_json(status: &RestoreStatus) -> Value {
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    quarantined: bool,
+    origin: String,
+    since: Option<String>,
+    strays: Vec<StrayJson<'a>>,
+    untold_beats: u64,
+    witness: &'a str,
+}
+
+#[derive(Serialize)]
+struct StrayJson<'a> {
+    id: &'a str,
+    beats: u64,
+    last_beat: Option<String>,
+    registered: bool,
+}
+
+fn status_json(status: &RestoreStatus) -> StatusJson<'_> {
     let time = |time: Option<&prost_types::Timestamp>| {
         time.map(|time| go_format::rfc3339_or_nil(Some(time)))
     };
-    let strays = status.strays.iter().map(|stray| {
-        json!({
-            "id": stray.id,
-            "beats": stray.beats,
-            "last_beat": time(stray.last_beat.as_ref()),
-            "registered": stray.registered,
-        })
+    let strays = status.strays.iter().map(|stray| StrayJson {
+        id: &stray.id,
+        beats: stray.beats,
+        last_beat: time(stray.last_beat.as_ref()),
+        registered: stray.registered,
     });
-    json!({
-        "quarantined": status.quarantined,
-        "origin": status.origin().as_str_name().trim_start_matches("RESTORE_ORIGIN_").to_lowercase(),
-        "since": time(status.since.as_ref()),
-        "strays": strays.collect::<Vec<_>>(),
-        "untold_beats": status.untold_beats,
-        "witness": status.witness,
-    })
+    StatusJson {
+        quarantined: status.quarantined,
+        origin: status.origin().as_str_name().trim_start_matches("RESTORE_ORIGIN_").to_lowercase(),
+        since: time(status.since.as_ref()),
+        strays: strays.collect(),
+        untold_beats: status.untold_beats,
+        witness: &status.witness,
+    }
 }
 
 #[cfg(test)]
@@ -193,7 +215,7 @@ mod tests {
             lab      3           2021-05-21T18:37:36Z  wrong secret
         "#]]
         .assert_eq(&format_status(&status));
-        assert_eq!(status_json(&status)["strays"][1]["registered"], true);
+        assert_eq!(output::to_json(status_json(&status))["strays"][1]["registered"], true);
         assert_eq!(
             format_status(&RestoreStatus::default()),
             "not in quarantine: unknown clusters are rejected\n"

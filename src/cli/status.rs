@@ -1,5 +1,6 @@
 //! `muster status`: the group, its license and the fleet on one screen.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -17,17 +18,17 @@ use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
 use muster_views::fleet::{STATES, liveness_name, state_name, subtract_own_registration};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
 use muster_views::upgrade::PendingUpgrade;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::{Code, Response, Status};
 
 use super::cluster::condition::liveness_problems;
-use super::cluster::json::cluster_json;
-use super::cluster::overview::ManagementOverview;
-use super::incident::format::list_json;
+use super::cluster::json::{ClusterJson, cluster_json};
+use super::cluster::overview::{ManagementOverview, OverviewJson};
+use super::incident::format::{IncidentsJson, list_json};
 use super::incident::summary::incident_problems;
 use super::output::{self, Exit, Failure};
 use super::replica::health::{
-    health_of, level_name, require_healthy, survives_json, survives_text,
+    SurvivesJson, health_of, level_name, require_healthy, survives_json, survives_text,
 };
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::group_wait::wait_for_group;
@@ -63,6 +64,19 @@ pub(crate) struct ShowStatus {
     voters: u64,
     #[command(flatten)]
     remote: Remote,
+}
+
+#[derive(Serialize)]
+struct WithoutGroupJson<'a> {
+    clusters: FleetJson<'a>,
+    open_incidents: Option<IncidentsJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct WithManagementJson<'a> {
+    #[serde(flatten)]
+    status: StatusJson<'a>,
+    management: Option<OverviewJson<'a>>,
 }
 
 impl ShowStatus {
@@ -110,15 +124,9 @@ impl ShowStatus {
                 format_status(&group, &health, license, summary, incidents)
                     + &problems_text(&problems)
             },
-            || {
-                let mut value = status_json(&group, &health, license, summary, incidents);
-                if let Some(fields) = value.as_object_mut() {
-                    fields.insert(
-                        "management".to_owned(),
-                        management.map(ManagementOverview::json).into(),
-                    );
-                }
-                value
+            || WithManagementJson {
+                status: status_json(&group, &health, license, summary, incidents),
+                management: management.map(ManagementOverview::json),
             },
         )?;
 
@@ -160,7 +168,7 @@ impl ShowStatus {
                 || {
                     let clusters = fleet_json(fleet);
                     let incidents = incidents.map(list_json);
-                    json!({ "clusters": clusters, "open_incidents": incidents })
+                    WithoutGroupJson { clusters, open_incidents: incidents }
                 },
             )?;
         }
@@ -398,64 +406,101 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Stat
     })
 }
 
-fn fleet_json(fleet: &SummaryResponse) -> Value {
-    let by_state: serde_json::Map<String, Value> = STATES
-        .into_iter()
-        .map(|state| (state_name(state).to_lowercase(), count(fleet, state).into()))
-        .collect();
-    let by_liveness: serde_json::Map<String, Value> = counts_by_liveness(fleet)
-        .into_iter()
-        .map(|(clusters, name)| (name, clusters.into()))
-        .collect();
-    json!({
-        "by_liveness": (!fleet.liveness_counts.is_empty()).then_some(by_liveness),
-        "total": fleet.total,
-        "by_state": by_state,
-        "in_maintenance": fleet.in_maintenance,
-        "suppressed": fleet.suppressed,
-        "disrupted_regions": fleet.disruptions.iter().map(|it| &it.region).collect::<Vec<_>>(),
-        "problems": fleet.problems.iter().map(cluster_json).collect::<Vec<_>>(),
-    })
+#[derive(Serialize)]
+struct FleetJson<'a> {
+    by_liveness: Option<BTreeMap<String, u64>>,
+    total: u64,
+    by_state: BTreeMap<String, u64>,
+    in_maintenance: u64,
+    suppressed: u64,
+    disrupted_regions: Vec<&'a String>,
+    problems: Vec<ClusterJson<'a>>,
 }
 
-pub fn status_json(
-    group: &GroupStatus,
-    health: &GroupHealth,
+fn fleet_json(fleet: &SummaryResponse) -> FleetJson<'_> {
+    let by_state: BTreeMap<String, u64> = STATES
+        .into_iter()
+        .map(|state| (state_name(state).to_lowercase(), count(fleet, state)))
+        .collect();
+    let by_liveness: BTreeMap<String, u64> =
+        counts_by_liveness(fleet).into_iter().map(|(clusters, name)| (name, clusters)).collect();
+    FleetJson {
+        by_liveness: (!fleet.liveness_counts.is_empty()).then_some(by_liveness),
+        total: fleet.total,
+        by_state,
+        in_maintenance: fleet.in_maintenance,
+        suppressed: fleet.suppressed,
+        disrupted_regions: fleet.disruptions.iter().map(|it| &it.region).collect(),
+        problems: fleet.problems.iter().map(cluster_json).collect(),
+    }
+}
+
+#[derive(Serialize)]
+pub struct StatusJson<'a> {
+    group: &'a str,
+    health: &'static str,
+    problems: &'a [String],
+    notices: &'a [String],
+    leader: Option<&'a str>,
+    voters: u32,
+    responding: u32,
+    can_lose: u32,
+    survives: SurvivesJson,
     license_seconds_left: Option<i64>,
-    fleet: Option<&SummaryResponse>,
-    incidents: Option<&ListIncidentsResponse>,
-) -> Value {
-    json!({
-        "group": group.group,
-        "health": level_name(health),
-        "problems": health.problems,
-        "notices": health.notices,
-        "leader": health.leader,
-        "voters": health.voters,
-        "responding": health.responding,
-        "can_lose": health.tolerated_failures(),
-        "survives": survives_json(health),
-        "license_seconds_left": license_seconds_left,
-        "clusters": fleet.map(fleet_json),
-        "open_incidents": incidents.map(list_json),
-        "restart_lease_holder": (!group.restart_lease_holder.is_empty()).then_some(&group.restart_lease_holder),
-        "pending_upgrade": PendingUpgrade::of(group).as_ref().map(upgrade_json),
-    })
+    clusters: Option<FleetJson<'a>>,
+    open_incidents: Option<IncidentsJson<'a>>,
+    restart_lease_holder: Option<&'a String>,
+    pending_upgrade: Option<UpgradeJson>,
 }
 
-fn upgrade_json(upgrade: &PendingUpgrade) -> Value {
-    json!({
-        "feature_level": upgrade.current_level,
-        "target_feature_level": upgrade.target_level,
-        "deferred": upgrade.deferred_since.is_some(),
-        "obstacles": upgrade.obstacles,
-    })
+pub fn status_json<'a>(
+    group: &'a GroupStatus,
+    health: &'a GroupHealth,
+    license_seconds_left: Option<i64>,
+    fleet: Option<&'a SummaryResponse>,
+    incidents: Option<&'a ListIncidentsResponse>,
+) -> StatusJson<'a> {
+    StatusJson {
+        group: &group.group,
+        health: level_name(health),
+        problems: &health.problems,
+        notices: &health.notices,
+        leader: health.leader.as_deref(),
+        voters: health.voters,
+        responding: health.responding,
+        can_lose: health.tolerated_failures(),
+        survives: survives_json(health),
+        license_seconds_left,
+        clusters: fleet.map(fleet_json),
+        open_incidents: incidents.map(list_json),
+        restart_lease_holder: (!group.restart_lease_holder.is_empty())
+            .then_some(&group.restart_lease_holder),
+        pending_upgrade: PendingUpgrade::of(group).as_ref().map(upgrade_json),
+    }
+}
+
+#[derive(Serialize)]
+struct UpgradeJson {
+    feature_level: u32,
+    target_feature_level: u32,
+    deferred: bool,
+    obstacles: Vec<String>,
+}
+
+fn upgrade_json(upgrade: &PendingUpgrade) -> UpgradeJson {
+    UpgradeJson {
+        feature_level: upgrade.current_level,
+        target_feature_level: upgrade.target_level,
+        deferred: upgrade.deferred_since.is_some(),
+        obstacles: upgrade.obstacles.clone(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
     use muster_proto::v1::{ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount};
+    use serde_json::Value;
 
     use super::super::replica::health::tests::{group, report};
     use super::*;
@@ -517,7 +562,7 @@ mod tests {
             Some(&fleet),
             None,
         ));
-        let value = status_json(&group, &health, None, Some(&fleet), None);
+        let value = output::to_json(status_json(&group, &health, None, Some(&fleet), None));
         assert_eq!(value["health"], "degraded");
         assert_eq!(value["clusters"]["by_state"]["healthy"], 9_995);
         assert_eq!(value["clusters"]["problems"][0]["id"], "lab");
@@ -589,6 +634,9 @@ mod tests {
             Some(&SummaryResponse::default()),
             Some(&ListIncidentsResponse::default()),
         ));
-        assert_eq!(status_json(&group, &health, None, None, None)["clusters"], Value::Null);
+        assert_eq!(
+            output::to_json(status_json(&group, &health, None, None, None))["clusters"],
+            Value::Null
+        );
     }
 }

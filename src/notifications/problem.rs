@@ -330,7 +330,7 @@ mod tests {
     fn the_advice_fits_the_cause() {
         for (kind, subject, reason, advice) in [
             (Kind::ClusterLost, "a", "", "that it reaches Muster"),
-            (Kind::ClusterLost, "a", "connection refused", "the agent reports as failing"),
+            (Kind::ClusterLost, "a", "connection refused", "that pachd is running"),
             (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
             (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
             (Kind::CertificateExpiring, "", "", "muster connector update"),

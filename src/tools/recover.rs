@@ -12,7 +12,7 @@ use muster_cli::format::table::{or_dash, table};
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cluster::types::ReplicaId;
-use serde_json::json;
+use serde::Serialize;
 
 /// Recover a group after a permanent loss of quorum.
 #[derive(Debug, Subcommand)]
@@ -53,13 +53,22 @@ pub(crate) fn run(command: Recover) -> Result<(), Failure> {
     }
 }
 
+#[derive(Serialize)]
+struct RecoveredJson<'a> {
+    group: String,
+    epoch: u64,
+    replica: String,
+    name: &'a str,
+    given_up: String,
+}
+
 impl ForceNewGroup {
     fn run(self) -> Result<(), Failure> {
         let all = disaster_recovery::inspect_replicas(&self.folders)
             .map_err(|error| recovery_failure("cannot read the data directories", &error))?;
         let comparison = match self.output {
             Format::Table => format_folders(&all),
-            Format::Json => format!("{:#}\n", folders_json(&all)),
+            Format::Json => output::json_text(folders_json(&all)),
         };
         output::write_stderr_line(PARTITION_WARNING);
         let Some(survivor) = &self.survivor else { return output::data(&comparison) };
@@ -88,14 +97,12 @@ impl ForceNewGroup {
                     identity.name
                 )
             },
-            || {
-                json!({
-                    "group": identity.group.to_string(),
-                    "epoch": identity.lineage.epoch,
-                    "replica": identity.replica.to_string(),
-                    "name": identity.name,
-                    "given_up": old_group.to_string(),
-                })
+            || RecoveredJson {
+                group: identity.group.to_string(),
+                epoch: identity.lineage.epoch,
+                replica: identity.replica.to_string(),
+                name: &identity.name,
+                given_up: old_group.to_string(),
             },
         )
     }
@@ -158,26 +165,52 @@ fn format_folders(all: &[InspectedReplica]) -> String {
     format!("{}most recent log: {}\n", table(header, &rows), or_dash(&first.unwrap_or_default()))
 }
 
-fn folders_json(all: &[InspectedReplica]) -> serde_json::Value {
+#[derive(Serialize)]
+struct FoldersJson<'a> {
+    most_advanced_first: Vec<FolderJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct MemberJson<'a> {
+    replica: String,
+    name: &'a str,
+}
+
+#[derive(Serialize)]
+struct FolderJson<'a> {
+    folder: String,
+    group: String,
+    epoch: u64,
+    name: &'a str,
+    replica: String,
+    term: u64,
+    last_index: u64,
+    last_term: u64,
+    commit_index: u64,
+    state: String,
+    others: Vec<MemberJson<'a>>,
+}
+
+fn folders_json(all: &[InspectedReplica]) -> FoldersJson<'_> {
     let folders = all.iter().map(|stopped| {
         let summary = stopped.summary();
-        json!({
-            "folder": summary.path.display().to_string(),
-            "group": summary.identity.group.to_string(),
-            "epoch": summary.identity.lineage.epoch,
-            "name": summary.identity.name,
-            "replica": summary.identity.replica.to_string(),
-            "term": summary.term,
-            "last_index": summary.last.index,
-            "last_term": summary.last.term,
-            "commit_index": summary.commit,
-            "state": hex::encode(stopped.state().digest()),
-            "others": stopped
+        FolderJson {
+            folder: summary.path.display().to_string(),
+            group: summary.identity.group.to_string(),
+            epoch: summary.identity.lineage.epoch,
+            name: &summary.identity.name,
+            replica: summary.identity.replica.to_string(),
+            term: summary.term,
+            last_index: summary.last.index,
+            last_term: summary.last.term,
+            commit_index: summary.commit,
+            state: hex::encode(stopped.state().digest()),
+            others: stopped
                 .other_members()
                 .iter()
-                .map(|(id, name)| json!({ "replica": id.to_string(), "name": name }))
-                .collect::<Vec<_>>(),
-        })
+                .map(|(id, name)| MemberJson { replica: id.to_string(), name })
+                .collect(),
+        }
     });
-    json!({ "most_advanced_first": folders.collect::<Vec<_>>() })
+    FoldersJson { most_advanced_first: folders.collect() }
 }

@@ -24,7 +24,7 @@ use muster_cluster::snapshot::{self, SnapshotError, SnapshotInfo, SnapshotMeta};
 use muster_log::LicenseState;
 use muster_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
 use muster_state::State;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Status;
 
 use super::recover;
@@ -238,6 +238,15 @@ pub(crate) fn warn_if_newer(name: &str, checked: &CheckedSnapshot) {
     }
 }
 
+#[derive(Serialize)]
+struct RestoredJson<'a> {
+    group: String,
+    replica: String,
+    name: &'a str,
+    from_group: String,
+    from_index: u64,
+}
+
 impl RestoreTarget {
     fn check_data_key(&self, state: &State) -> Result<(), Failure> {
         let Some(key) = self.data_key.read()? else { return Ok(()) };
@@ -287,17 +296,31 @@ impl RestoreTarget {
                     identity.name,
                 )
             },
-            || {
-                json!({
-                    "group": identity.group.to_string(),
-                    "replica": identity.replica.to_string(),
-                    "name": identity.name,
-                    "from_group": old_group.to_string(),
-                    "from_index": index,
-                })
+            || RestoredJson {
+                group: identity.group.to_string(),
+                replica: identity.replica.to_string(),
+                name: &identity.name,
+                from_group: old_group.to_string(),
+                from_index: index,
             },
         )
     }
+}
+
+#[derive(Serialize)]
+struct VerifiedJson {
+    verified: bool,
+    group: String,
+    index: u64,
+    term: u64,
+    time: String,
+    state: String,
+    content: String,
+    clusters: usize,
+    license: &'static str,
+    tokens: usize,
+    role_bindings: usize,
+    quarantined: bool,
 }
 
 fn format_verified(verified: &CheckedSnapshot, format: Format) -> String {
@@ -324,23 +347,33 @@ fn format_verified(verified: &CheckedSnapshot, format: Format) -> String {
             ("quarantine", if quarantined { "yes" } else { "no" }.to_owned()),
         ]),
         Format::Json => {
-            let value = json!({
-                "verified": true,
-                "group": meta.group.to_string(),
-                "index": meta.index,
-                "term": meta.term,
-                "time": time,
-                "state": hash,
-                "content": content,
-                "clusters": state.fleet().len(),
-                "license": license_state(state),
-                "tokens": state.auth().tokens().len(),
-                "role_bindings": state.auth().bindings().size(),
-                "quarantined": quarantined,
-            });
-            format!("{value:#}\n")
+            let value = VerifiedJson {
+                verified: true,
+                group: meta.group.to_string(),
+                index: meta.index,
+                term: meta.term,
+                time,
+                state: hash,
+                content,
+                clusters: state.fleet().len(),
+                license: license_state(state),
+                tokens: state.auth().tokens().len(),
+                role_bindings: state.auth().bindings().size(),
+                quarantined,
+            };
+            output::json_text(value)
         }
     }
+}
+
+#[derive(Serialize)]
+struct ChecksumsJson {
+    verified: bool,
+    checksums_only: bool,
+    group: String,
+    index: u64,
+    term: u64,
+    time: String,
 }
 
 fn format_checksums_only(meta: &SnapshotMeta, time: String, format: Format) -> String {
@@ -353,15 +386,15 @@ fn format_checksums_only(meta: &SnapshotMeta, time: String, format: Format) -> S
             ("time", time),
         ]),
         Format::Json => {
-            let value = json!({
-                "verified": true,
-                "checksums_only": true,
-                "group": meta.group.to_string(),
-                "index": meta.index,
-                "term": meta.term,
-                "time": time,
-            });
-            format!("{value:#}\n")
+            let value = ChecksumsJson {
+                verified: true,
+                checksums_only: true,
+                group: meta.group.to_string(),
+                index: meta.index,
+                term: meta.term,
+                time,
+            };
+            output::json_text(value)
         }
     }
 }
@@ -374,6 +407,18 @@ fn license_state(state: &State) -> &'static str {
         LicenseState::Expired => "EXPIRED",
         LicenseState::HeartbeatFailed => "HEARTBEAT_FAILED",
     }
+}
+
+#[derive(Serialize)]
+struct InspectionJson {
+    group: String,
+    index: u64,
+    term: u64,
+    time: String,
+    digest: String,
+    records: u64,
+    content_bytes: u64,
+    file_bytes: u64,
 }
 
 fn format_inspection(found: &SnapshotInfo, format: Format) -> String {
@@ -391,19 +436,26 @@ fn format_inspection(found: &SnapshotInfo, format: Format) -> String {
             ("file bytes", found.file_bytes.to_string()),
         ]),
         Format::Json => {
-            let value = json!({
-                "group": meta.group.to_string(),
-                "index": meta.index,
-                "term": meta.term,
-                "time": time,
-                "digest": format!("{:08x}", meta.digest),
-                "records": found.records,
-                "content_bytes": found.content_bytes,
-                "file_bytes": found.file_bytes,
-            });
-            format!("{value:#}\n")
+            let value = InspectionJson {
+                group: meta.group.to_string(),
+                index: meta.index,
+                term: meta.term,
+                time,
+                digest: format!("{:08x}", meta.digest),
+                records: found.records,
+                content_bytes: found.content_bytes,
+                file_bytes: found.file_bytes,
+            };
+            output::json_text(value)
         }
     }
+}
+
+#[derive(Serialize)]
+struct SavedJson<'a> {
+    path: &'a str,
+    index: u64,
+    term: u64,
 }
 
 fn format_saved(saved: &SaveSnapshotResponse, format: Format) -> String {
@@ -414,8 +466,8 @@ fn format_saved(saved: &SaveSnapshotResponse, format: Format) -> String {
             ("term", saved.term.to_string()),
         ]),
         Format::Json => {
-            let value = json!({ "path": saved.path, "index": saved.index, "term": saved.term });
-            format!("{value:#}\n")
+            let value = SavedJson { path: &saved.path, index: saved.index, term: saved.term };
+            output::json_text(value)
         }
     }
 }

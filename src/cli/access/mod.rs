@@ -15,7 +15,7 @@ use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
 use muster_text::go_duration;
 use muster_views::management::{end_text, resource_text};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use self::review::ReviewFormat;
 use crate::arguments::listing::Headers;
@@ -24,13 +24,14 @@ use crate::client::remote::Connection;
 use crate::cluster::filter::{Filter, Selection};
 use crate::cluster::json::time_json;
 use crate::cluster::list::fetch_page;
+use crate::cluster::sample::SampleJson;
 use crate::cluster::{fleet_failure, sample};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 use crate::output::{self, Exit, Failure};
-use crate::policy::format::policy_json;
+use crate::policy::format::{PolicyJson, policy_json};
 use crate::user::description::Description;
-use crate::user::locks::lock_json;
+use crate::user::locks::{LockJson, lock_json};
 
 /// Review who has which role where.
 #[derive(Debug, Subcommand)]
@@ -52,7 +53,7 @@ pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), 
     let server = query.connection.connect(invocation).await?;
     match query.own_access(&server, is_describe).await? {
         Some(access) if query.output == ReviewFormat::Json => {
-            output::data(&format!("{:#}\n", json!(own::json(&access))))
+            output::data(&output::json_text(own::json(&access)))
         }
         Some(access) => output::data(&own::text(&access)),
         None => query.run(server, invocation).await,
@@ -182,7 +183,7 @@ impl Query {
         if self.output == ReviewFormat::Table {
             return output::data(&description.text);
         }
-        output::data(&format!("{:#}\n", description.reported.added_to(access_json(&access))))
+        output::data(&output::json_text(description.reported.added_to(access_json(&access))))
     }
 
     /// `--managed` only leaves out clusters that have no rows, so the review stays complete.
@@ -304,15 +305,24 @@ fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
     ]
 }
 
-fn leftover_json(leftover: &LeftoverRole) -> Value {
+#[derive(Serialize)]
+struct LeftoverJson<'a> {
+    role: String,
+    project: String,
+    principal: String,
+    reason: &'a str,
+    clusters: SampleJson,
+}
+
+fn leftover_json(leftover: &LeftoverRole) -> LeftoverJson<'_> {
     let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
-    json!({
-        "role": role,
-        "project": project,
-        "principal": principal,
-        "reason": leftover.reason,
-        "clusters": sample::json(leftover.clusters.as_ref()),
-    })
+    LeftoverJson {
+        role,
+        project,
+        principal,
+        reason: &leftover.reason,
+        clusters: sample::json(leftover.clusters.as_ref()),
+    }
 }
 
 fn row(grant: &AccessGrant) -> [String; 6] {
@@ -327,20 +337,35 @@ fn row(grant: &AccessGrant) -> [String; 6] {
     ]
 }
 
-pub(crate) fn access_json(access: &GetAccessResponse) -> Value {
-    let grants = access.grants.iter().map(|it| {
-        json!({
-            "policy": it.policy.as_ref().map(policy_json),
-            "through": it.through,
-            "clusters": sample::json(it.clusters.as_ref()),
-        })
+#[derive(Serialize)]
+pub(crate) struct AccessJson<'a> {
+    principal: &'a str,
+    groups: &'a [String],
+    groups_seen_at: Option<String>,
+    lock: Option<LockJson<'a>>,
+    grants: Vec<GrantJson<'a>>,
+    leftovers: Vec<LeftoverJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct GrantJson<'a> {
+    policy: Option<PolicyJson<'a>>,
+    through: &'a [String],
+    clusters: SampleJson,
+}
+
+pub(crate) fn access_json(access: &GetAccessResponse) -> AccessJson<'_> {
+    let grants = access.grants.iter().map(|it| GrantJson {
+        policy: it.policy.as_ref().map(policy_json),
+        through: &it.through,
+        clusters: sample::json(it.clusters.as_ref()),
     });
-    json!({
-        "principal": access.principal,
-        "groups": access.groups,
-        "groups_seen_at": time_json(access.groups_seen_at.as_ref()),
-        "lock": access.lock.as_ref().map(lock_json),
-        "grants": grants.collect::<Vec<_>>(),
-        "leftovers": access.leftovers.iter().map(leftover_json).collect::<Vec<_>>(),
-    })
+    AccessJson {
+        principal: &access.principal,
+        groups: &access.groups,
+        groups_seen_at: time_json(access.groups_seen_at.as_ref()),
+        lock: access.lock.as_ref().map(lock_json),
+        grants: grants.collect(),
+        leftovers: access.leftovers.iter().map(leftover_json).collect(),
+    }
 }

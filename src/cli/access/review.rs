@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use muster_proto::v1::{
-    AccessGap, AccessGapKind, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
+    AccessGapKind, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
 };
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
@@ -12,7 +12,7 @@ use muster_views::review::{
     csv_line, csv_start, gap_name, incomplete_text, source_text, token_expiry,
 };
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::Status;
 
 use crate::arguments::listing::{self, Headers};
@@ -97,7 +97,9 @@ pub(super) async fn print(
         for row in &page.rows {
             match format {
                 ReviewFormat::Table => table_rows.push(table_row(row, first.time.as_ref())),
-                ReviewFormat::Json => text.extend([separator, &row_json(row).to_string()]),
+                ReviewFormat::Json => {
+                    text.extend([separator, &output::to_json(row_json(row)).to_string()]);
+                }
                 ReviewFormat::Csv => text.push_str(&csv_line(row)),
                 ReviewFormat::Name => drop(principals.insert(row.principal.clone())),
             }
@@ -190,37 +192,65 @@ fn table_row(row: &AccessRow, now: Option<&Timestamp>) -> [String; 9] {
     .map(|text| or_dash(text))
 }
 
-fn row_json(row: &AccessRow) -> Value {
-    json!({
-        "principal": row.principal,
-        "role": row.role,
-        "cluster": row.cluster,
-        "resource": row.resource,
-        "through": row.through,
-        "source": row.source,
-        "policy": row.policy,
-        "ends_at": time_json(row.ends_at.as_ref()),
-        "from_next_login": row.from_next_login,
-        "last_login_at": time_json(row.last_login_at.as_ref()),
-        "locked_at": time_json(row.locked_at.as_ref()),
-        "tokens_without_expiry": row.tokens_without_expiry,
-        "tokens_expire_at": time_json(row.tokens_expire_at.as_ref()),
-        "findings": row.findings,
-    })
+#[derive(Serialize)]
+struct RowJson<'a> {
+    principal: &'a str,
+    role: &'a str,
+    cluster: &'a str,
+    resource: &'a str,
+    through: &'a str,
+    source: &'a str,
+    policy: &'a str,
+    ends_at: Option<String>,
+    from_next_login: bool,
+    last_login_at: Option<String>,
+    locked_at: Option<String>,
+    tokens_without_expiry: u32,
+    tokens_expire_at: Option<String>,
+    findings: &'a [String],
 }
 
-fn gaps_json(first: &ListAccessResponse) -> Value {
-    let gap = |it: &AccessGap| json!({ "cluster": it.cluster, "kind": gap_name(it), "detail": it.detail });
-    first.gaps.iter().map(gap).collect()
+fn row_json(row: &AccessRow) -> RowJson<'_> {
+    RowJson {
+        principal: &row.principal,
+        role: &row.role,
+        cluster: &row.cluster,
+        resource: &row.resource,
+        through: &row.through,
+        source: &row.source,
+        policy: &row.policy,
+        ends_at: time_json(row.ends_at.as_ref()),
+        from_next_login: row.from_next_login,
+        last_login_at: time_json(row.last_login_at.as_ref()),
+        locked_at: time_json(row.locked_at.as_ref()),
+        tokens_without_expiry: row.tokens_without_expiry,
+        tokens_expire_at: time_json(row.tokens_expire_at.as_ref()),
+        findings: &row.findings,
+    }
+}
+
+#[derive(Serialize)]
+struct GapJson<'a> {
+    cluster: &'a str,
+    kind: &'static str,
+    detail: &'a str,
+}
+
+fn gaps_json(first: &ListAccessResponse) -> Vec<GapJson<'_>> {
+    first
+        .gaps
+        .iter()
+        .map(|it| GapJson { cluster: &it.cluster, kind: gap_name(it), detail: &it.detail })
+        .collect()
 }
 
 /// An object up to the beginning of its list `rows`.
 fn json_start(first: &ListAccessResponse) -> String {
     let fields = [
-        ("clusters", json!(first.clusters)),
-        ("complete", json!(first.incomplete == 0)),
-        ("oldest_read_at", json!(time_json(first.oldest_read_at.as_ref()))),
-        ("gaps", gaps_json(first)),
+        ("clusters", output::to_json(first.clusters)),
+        ("complete", output::to_json(first.incomplete == 0)),
+        ("oldest_read_at", output::to_json(time_json(first.oldest_read_at.as_ref()))),
+        ("gaps", output::to_json(gaps_json(first))),
     ];
     let lines = fields.map(|(name, value)| format!("  \"{name}\": {value},\n"));
     format!("{{\n{}  \"rows\": [", lines.concat())
@@ -229,6 +259,20 @@ fn json_start(first: &ListAccessResponse) -> String {
 /// What the clusters report about some principals, or why that cannot be read. The commands that show it
 /// have another purpose, so they do not fail without it.
 pub(crate) struct ReportedRoles(Result<ListAccessResponse, Status>);
+
+#[derive(Serialize)]
+pub(crate) struct WithReportedJson<'a, T> {
+    #[serde(flatten)]
+    object: T,
+    reported: Option<ReportedJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ReportedJson<'a> {
+    complete: bool,
+    gaps: Vec<GapJson<'a>>,
+    rows: Vec<RowJson<'a>>,
+}
 
 impl ReportedRoles {
     pub(crate) async fn of(server: &Server, principals: Vec<String>) -> ReportedRoles {
@@ -251,18 +295,13 @@ impl ReportedRoles {
     }
 
     /// Adds the field `reported` to an object. It is null if the report cannot be read.
-    pub(crate) fn added_to(&self, mut object: Value) -> Value {
-        let reported = self.0.as_ref().map_or(Value::Null, |all| {
-            json!({
-                "complete": all.incomplete == 0,
-                "gaps": gaps_json(all),
-                "rows": all.rows.iter().map(row_json).collect::<Vec<_>>(),
-            })
+    pub(crate) fn added_to<T>(&self, object: T) -> WithReportedJson<'_, T> {
+        let reported = self.0.as_ref().map(|all| ReportedJson {
+            complete: all.incomplete == 0,
+            gaps: gaps_json(all),
+            rows: all.rows.iter().map(row_json).collect(),
         });
-        if let Some(fields) = object.as_object_mut() {
-            fields.insert("reported".to_owned(), reported);
-        }
-        object
+        WithReportedJson { object, reported: reported.ok() }
     }
 
     pub(crate) fn text(&self) -> String {

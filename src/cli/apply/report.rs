@@ -1,10 +1,11 @@
 //! Plans as text and as JSON.
 
 use muster_text::escape::escape_line;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
-use super::plan::{Action, FieldChange, Plan, Skipped};
-use crate::cluster::effects;
+use super::plan::{Action, Change, FieldChange, Plan, Skipped};
+use crate::cluster::effects::{self, EffectJson};
 use crate::output;
 
 pub(super) fn text(plan: &Plan) -> String {
@@ -58,11 +59,19 @@ fn shown(value: &Value) -> String {
     plain.map_or_else(|| value.to_string(), str::to_owned)
 }
 
-pub(super) fn json(plan: &Plan) -> Value {
-    json!({
-        "changes": plan.changes,
-        "skipped": plan.skipped,
-        "unchanged": plan.unchanged,
-        "effects": effects::json(&plan.effects),
-    })
+#[derive(Serialize)]
+pub(super) struct PlanJson<'a> {
+    changes: &'a [Change],
+    skipped: &'a [Skipped],
+    unchanged: usize,
+    effects: Vec<EffectJson<'a>>,
+}
+
+pub(super) fn json(plan: &Plan) -> PlanJson<'_> {
+    PlanJson {
+        changes: &plan.changes,
+        skipped: &plan.skipped,
+        unchanged: plan.unchanged,
+        effects: effects::json(&plan.effects),
+    }
 }

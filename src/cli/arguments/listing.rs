@@ -1,6 +1,7 @@
 //! The output of the `list` commands: for people, for programs, and for pipes.
 
 use clap::{Args, ValueEnum};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::client::connect::{Invocation, Server};
@@ -55,7 +56,8 @@ pub struct Listing {
 
 impl Listing {
     /// For a `text` that starts with a table, which has a header and a row for each name.
-    pub fn of_table(names: Vec<String>, text: String, json: Value) -> Listing {
+    pub fn of_table(names: Vec<String>, text: String, json: impl Serialize) -> Listing {
+        let json = output::to_json(json);
         Listing { rows: table_rows(&text, names.len()), names, text, json }
     }
 }

@@ -1,7 +1,7 @@
 //! The flag `--output` of the commands that Muster shares with pachctl.
 
 use clap::Args;
-use serde_json::Value;
+use serde::Serialize;
 
 use crate::client::remote::Format;
 use crate::output::{self, Failure};
@@ -18,10 +18,10 @@ impl Shown {
         self.output == Format::Json
     }
 
-    pub(crate) fn print(self, text: &str, json: &Value) -> Result<(), Failure> {
+    pub(crate) fn print(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.output {
             Format::Table => output::data(text),
-            Format::Json => output::data(&format!("{json:#}\n")),
+            Format::Json => output::data(&output::json_text(json)),
         }
     }
 }

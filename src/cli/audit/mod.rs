@@ -10,7 +10,7 @@ use muster_replica::audit::AuditLine;
 use muster_views::audit::{csv_header, csv_line, gap_of_list, kept_changes, next_minute};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use self::export_stream::ExportStream;
 use super::output::{self, Failure};
@@ -135,7 +135,7 @@ impl List {
                 table_rows(&format_records(&records, last.total), records.len())
             }
             ReviewFormat::Table => format_records(&records, last.total),
-            ReviewFormat::Json => format!("{:#}\n", records_json(&records, &last)),
+            ReviewFormat::Json => output::json_text(records_json(&records, &last)),
             ReviewFormat::Csv => csv_header() + &records.iter().map(csv_line).collect::<String>(),
         })?;
 
@@ -272,39 +272,62 @@ fn format_records(records: &[AuditRecord], total: u64) -> String {
     )
 }
 
-fn records_json(records: &[AuditRecord], response: &ListAuditResponse) -> Value {
-    let record = |it: &AuditRecord| {
-        json!({
-            "sequence": it.sequence,
-            "time": go_format::rfc3339_or_nil(it.time.as_ref()),
-            "index": it.index,
-            "principal": it.principal,
-            "peer": it.peer,
-            "rpc": it.rpc,
-            "resource": it.resource,
-            "outcome": if it.refusal.is_empty() { "ok" } else { "refused" },
-            "refusal": it.refusal,
-            "request_id": it.request_id,
-            "count": it.count,
-            "hash": hex::encode(&it.hash),
-        })
-    };
+#[derive(Serialize)]
+struct RecordsJson<'a> {
+    records: Vec<RecordJson<'a>>,
+    total: u64,
+    next: Option<u64>,
+    deleted_until: Option<String>,
+    changes_deleted_until: Option<String>,
+}
+
+#[derive(Serialize)]
+struct RecordJson<'a> {
+    sequence: u64,
+    time: String,
+    index: u64,
+    principal: &'a str,
+    peer: &'a str,
+    rpc: &'a str,
+    resource: &'a str,
+    outcome: &'static str,
+    refusal: &'a str,
+    request_id: &'a str,
+    count: u64,
+    hash: String,
+}
+
+fn records_json<'a>(records: &'a [AuditRecord], response: &ListAuditResponse) -> RecordsJson<'a> {
+    let records = records.iter().map(|it| RecordJson {
+        sequence: it.sequence,
+        time: go_format::rfc3339_or_nil(it.time.as_ref()),
+        index: it.index,
+        principal: &it.principal,
+        peer: &it.peer,
+        rpc: &it.rpc,
+        resource: &it.resource,
+        outcome: if it.refusal.is_empty() { "ok" } else { "refused" },
+        refusal: &it.refusal,
+        request_id: &it.request_id,
+        count: it.count,
+        hash: hex::encode(&it.hash),
+    });
     let next = (response.next_page_token > 0).then_some(response.next_page_token);
-    let records: Vec<Value> = records.iter().map(record).collect();
     let gaps = response.gaps.unwrap_or_default();
-    json!({
-        "records": records,
-        "total": response.total,
-        "next": next,
-        "deleted_until": gaps.deleted_until.map(|time| time.to_string()),
-        "changes_deleted_until": gaps.changes_deleted_until.map(|time| time.to_string()),
-    })
+    RecordsJson {
+        records: records.collect(),
+        total: response.total,
+        next,
+        deleted_until: gaps.deleted_until.map(|time| time.to_string()),
+        changes_deleted_until: gaps.changes_deleted_until.map(|time| time.to_string()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
     use prost_types::Timestamp;
+    use serde_json::Value;
 
     use super::*;
 
@@ -342,7 +365,7 @@ mod tests {
     #[test]
     fn next_is_the_sequence_for_the_next_page() {
         let page = |next_page_token| ListAuditResponse { next_page_token, ..Default::default() };
-        assert_eq!(records_json(&[record(11)], &page(11))["next"], 11);
-        assert_eq!(records_json(&[record(1)], &page(0))["next"], Value::Null);
+        assert_eq!(output::to_json(records_json(&[record(11)], &page(11)))["next"], 11);
+        assert_eq!(output::to_json(records_json(&[record(1)], &page(0)))["next"], Value::Null);
     }
 }

@@ -10,7 +10,7 @@ use muster_replica::audit;
 use muster_replica::audit::AuditLine;
 use muster_state::audit::chain::ChainLink;
 use muster_state::secret::Digest;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::export_stream::ExportStream;
 use crate::client::connect::Invocation;
@@ -162,14 +162,22 @@ fn format_result(found: &audit::VerifiedChain) -> String {
     text
 }
 
-fn result_json(found: &audit::VerifiedChain) -> Value {
-    let link =
-        |link: ChainLink| json!({ "sequence": link.sequence, "hash": hex::encode(link.hash) });
-    json!({
-        "records": found.records,
-        "anchor": link(found.anchor),
-        "last": link(found.last),
-    })
+#[derive(Serialize)]
+struct ChainJson {
+    records: u64,
+    anchor: LinkJson,
+    last: LinkJson,
+}
+
+#[derive(Serialize)]
+struct LinkJson {
+    sequence: u64,
+    hash: String,
+}
+
+fn result_json(found: &audit::VerifiedChain) -> ChainJson {
+    let link = |link: ChainLink| LinkJson { sequence: link.sequence, hash: hex::encode(link.hash) };
+    ChainJson { records: found.records, anchor: link(found.anchor), last: link(found.last) }
 }
 
 #[cfg(test)]

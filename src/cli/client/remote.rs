@@ -8,7 +8,7 @@ use muster_base::net::dial::TrustedCertificates;
 use muster_base::net::failover::ProxyAnswer;
 use muster_text::file_name;
 use muster_text::pem::PemError;
-use serde_json::Value;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::connect::{Invocation, Server};
@@ -36,14 +36,14 @@ pub enum Format {
 
 impl Format {
     /// Writes a result to standard output, in this format.
-    pub fn print(
+    pub fn print<T: Serialize>(
         self,
         table: impl FnOnce() -> String,
-        json: impl FnOnce() -> Value,
+        json: impl FnOnce() -> T,
     ) -> Result<(), Failure> {
         output::data(&match self {
             Format::Table => table(),
-            Format::Json => format!("{:#}\n", json()),
+            Format::Json => output::json_text(json()),
         })
     }
 }

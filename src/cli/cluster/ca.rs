@@ -9,7 +9,7 @@ use muster_proto::v1::{
 };
 use muster_state::secret::token_digest;
 use muster_text::{file_name, go_duration, pem};
-use serde_json::json;
+use serde::Serialize;
 use x509_parser::parse_x509_certificate;
 
 use super::fleet_failure;
@@ -193,17 +193,38 @@ fn state_name(cluster: &ClusterCa) -> &'static str {
     }
 }
 
-fn description_json(found: &DescribeCaResponse) -> serde_json::Value {
+#[derive(Serialize)]
+struct CaJson<'a> {
+    public: bool,
+    finished: bool,
+    ready: u64,
+    unready: u64,
+    unmanaged: u64,
+    clusters: Vec<ClusterJson<'a>>,
+    certificates: String,
+}
+
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    id: &'a str,
+    state: &'static str,
+    reason: &'a str,
+}
+
+fn description_json(found: &DescribeCaResponse) -> CaJson<'_> {
     let announced = found.announced.clone().unwrap_or_default();
-    let cluster =
-        |it: &ClusterCa| json!({ "id": it.id, "state": state_name(it), "reason": it.obstacle });
-    json!({
-        "certificates": announced.certificates,
-        "public": announced.public,
-        "finished": announced.finished,
-        "ready": found.ready,
-        "unready": found.unready,
-        "unmanaged": found.unmanaged,
-        "clusters": found.clusters.iter().map(cluster).collect::<Vec<_>>(),
-    })
+    let clusters = found.clusters.iter().map(|it| ClusterJson {
+        id: &it.id,
+        state: state_name(it),
+        reason: &it.obstacle,
+    });
+    CaJson {
+        public: announced.public,
+        finished: announced.finished,
+        ready: found.ready,
+        unready: found.unready,
+        unmanaged: found.unmanaged,
+        clusters: clusters.collect(),
+        certificates: announced.certificates,
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
 use muster_views::effects::clusters_text;
-use serde_json::json;
+use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::side_effects::ExplicitChanges;
@@ -13,6 +13,7 @@ use super::{effects, fleet_failure};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::client::remote::{Format, Remote};
+use crate::cluster::effects::EffectJson;
 use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Exit, Failure};
 
@@ -78,6 +79,16 @@ pub(crate) fn targets(ids: Vec<String>, filter: ClusterFilter) -> Result<Cluster
     Err(Failure::new(problem)
         .hint("give IDs of clusters, or a filter such as --selector team=data")
         .exit(Exit::Usage))
+}
+
+#[derive(Serialize)]
+struct ChangeJson<'a> {
+    clusters: u64,
+    ids: &'a [String],
+    dry_run: bool,
+    effects: Vec<EffectJson<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    next_starts: &'a [String],
 }
 
 impl ChangeOptions {
@@ -173,18 +184,14 @@ impl ChangeOptions {
             }
             Format::Table => format!("{done} {}\n{effects}", plan.text()),
             Format::Json => {
-                let mut value = json!({
-                    "clusters": plan.clusters,
-                    "ids": plan.ids,
-                    "dry_run": self.dry_run,
-                    "effects": effects::json(&plan.effects),
-                });
-                if !starts.is_empty()
-                    && let Some(fields) = value.as_object_mut()
-                {
-                    fields.insert("next_starts".to_owned(), json!(starts));
-                }
-                format!("{value:#}\n")
+                let value = ChangeJson {
+                    clusters: plan.clusters,
+                    ids: &plan.ids,
+                    dry_run: self.dry_run,
+                    effects: effects::json(&plan.effects),
+                    next_starts: starts,
+                };
+                output::json_text(value)
             }
         })
     }

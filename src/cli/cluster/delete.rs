@@ -4,7 +4,7 @@ use clap::Args;
 use muster_base::license::SELF_ID;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_proto::v1::DescribeRequest;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Code;
 
 use super::fleet_failure;
@@ -31,6 +31,14 @@ struct Plan {
     deleted_clients: Vec<String>,
 }
 
+#[derive(Serialize)]
+struct DeletionJson<'a> {
+    id: &'a str,
+    dry_run: bool,
+    changes: &'a [String],
+    deleted_clients: &'a [String],
+}
+
 impl Delete {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let options = &self.options;
@@ -53,13 +61,13 @@ impl Delete {
             Format::Table if options.dry_run => Ok(()),
             Format::Table => output::data(&format!("cluster {} is deleted\n", self.id)),
             Format::Json => {
-                let result = json!({
-                    "id": self.id,
-                    "dry_run": options.dry_run,
-                    "changes": plan.changes,
-                    "deleted_clients": plan.deleted_clients,
-                });
-                output::data(&format!("{result:#}\n"))
+                let result = DeletionJson {
+                    id: &self.id,
+                    dry_run: options.dry_run,
+                    changes: &plan.changes,
+                    deleted_clients: &plan.deleted_clients,
+                };
+                output::data(&output::json_text(result))
             }
         }
     }

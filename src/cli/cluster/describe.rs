@@ -10,13 +10,13 @@ use muster_views::fleet::{
     probe_outcome_name, state_name,
 };
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::Code;
 
 use super::condition::{condition_lines, next_step_lines};
-use super::event::{self, event_json};
+use super::event::{self, EventJson, event_json};
 use super::format::{FleetFormat, yaml};
-use super::json::{cluster_json, time_json};
+use super::json::{ClusterJson, cluster_json, time_json};
 use super::list::fetch_page;
 use super::{fleet_failure, management, no_match};
 use crate::client::connect::{Invocation, Server};
@@ -60,7 +60,7 @@ impl Describe {
         let cluster = response.cluster.clone().unwrap_or_default();
         output::data(&match self.output {
             FleetFormat::Table | FleetFormat::Wide => format_description(&cluster, &response),
-            FleetFormat::Json => format!("{:#}\n", description_json(&cluster, &response)),
+            FleetFormat::Json => output::json_text(description_json(&cluster, &response)),
             FleetFormat::Yaml => yaml(&description_json(&cluster, &response))?,
             FleetFormat::Name => output::lines([&cluster.id]),
             FleetFormat::Csv => csv_table(&[cluster]),
@@ -217,25 +217,51 @@ fn result_name(record: &HeartbeatRecord) -> &'static str {
     }
 }
 
+#[derive(Serialize)]
+struct ProbeJson<'a> {
+    name: &'a str,
+    result: &'static str,
+    detail: &'a str,
+}
+
+#[derive(Serialize)]
+struct HeartbeatJson {
+    time: Option<String>,
+    result: &'static str,
+}
+
+#[derive(Serialize)]
+struct DescriptionJson<'a> {
+    #[serde(flatten)]
+    cluster: ClusterJson<'a>,
+    outage_severity: &'a str,
+    outage_receivers: &'a [String],
+    probes: Vec<ProbeJson<'a>>,
+    heartbeats: Vec<HeartbeatJson>,
+    events: Vec<EventJson<'a>>,
+}
+
 /// The fields of the cluster, its heartbeats and its events.
-fn description_json(cluster: &FleetCluster, response: &DescribeResponse) -> Value {
-    let mut value = cluster_json(cluster);
+fn description_json<'a>(
+    cluster: &'a FleetCluster,
+    response: &'a DescribeResponse,
+) -> DescriptionJson<'a> {
     let heartbeats = response
         .heartbeats
         .iter()
-        .map(|it| json!({ "time": time_json(it.time.as_ref()), "result": result_name(it) }));
+        .map(|it| HeartbeatJson { time: time_json(it.time.as_ref()), result: result_name(it) });
     let probes = cluster.probes.iter().map(|probe| {
         let result = probe_outcome_name(probe.outcome());
-        json!({ "name": probe.name, "result": result, "detail": probe.detail })
+        ProbeJson { name: &probe.name, result, detail: &probe.detail }
     });
-    if let Some(fields) = value.as_object_mut() {
-        fields.insert("outage_severity".to_owned(), json!(response.outage_severity));
-        fields.insert("outage_receivers".to_owned(), json!(response.outage_receivers));
-        fields.insert("probes".to_owned(), probes.collect());
-        fields.insert("heartbeats".to_owned(), heartbeats.collect());
-        fields.insert("events".to_owned(), response.events.iter().map(event_json).collect());
+    DescriptionJson {
+        cluster: cluster_json(cluster),
+        outage_severity: &response.outage_severity,
+        outage_receivers: &response.outage_receivers,
+        probes: probes.collect(),
+        heartbeats: heartbeats.collect(),
+        events: response.events.iter().map(event_json).collect(),
     }
-    value
 }
 
 #[cfg(test)]
@@ -295,7 +321,7 @@ mod tests {
             TIME                  TYPE         NOTIFICATION  EVENT
             2021-05-21T19:34:00Z  ClusterLate  -             cluster payroll LATE: one heartbeat is missing
         "#]].assert_eq(&format_description(&late("payroll"), &response));
-        let value = description_json(&late("payroll"), &response);
+        let value = output::to_json(description_json(&late("payroll"), &response));
         assert_eq!(value["id"], "payroll");
         assert_eq!(value["heartbeats"][0]["result"], "missed");
         assert_eq!(value["events"][0]["type"], "ClusterLate");

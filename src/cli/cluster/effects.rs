@@ -4,7 +4,7 @@ use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
 pub(crate) use muster_views::effects::are_same;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use crate::client::connect::Server;
@@ -32,21 +32,40 @@ pub(crate) fn text(effects: &Effects) -> String {
     )
 }
 
-pub(crate) fn json(effects: &Effects) -> Value {
-    let items = effects.effects.iter().map(|effect| {
-        json!({
-            "kind": effect.kind().as_str_name().trim_start_matches("EFFECT_KIND_").to_ascii_lowercase(),
-            "name": effect.name,
-            "principals": effect.principals,
-            "roles": effect.roles,
-            "project": effect.project,
-            "severity": effect.severity,
-            "clusters": effect.clusters,
-            "ids": effect.ids,
-            "unmanaged": effect.unmanaged,
-        })
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum EffectJson<'a> {
+    Known(KnownEffectJson<'a>),
+    Incomplete { kind: &'static str },
+}
+
+#[derive(Serialize)]
+pub(crate) struct KnownEffectJson<'a> {
+    kind: String,
+    name: &'a str,
+    principals: &'a [String],
+    roles: &'a [String],
+    project: &'a str,
+    severity: &'a str,
+    clusters: u64,
+    ids: &'a [String],
+    unmanaged: u64,
+}
+
+pub(crate) fn json(effects: &Effects) -> Vec<EffectJson<'_>> {
+    let items = effects.effects.iter().map(|effect| KnownEffectJson {
+        kind: effect.kind().as_str_name().trim_start_matches("EFFECT_KIND_").to_ascii_lowercase(),
+        name: &effect.name,
+        principals: &effect.principals,
+        roles: &effect.roles,
+        project: &effect.project,
+        severity: &effect.severity,
+        clusters: effect.clusters,
+        ids: &effect.ids,
+        unmanaged: effect.unmanaged,
     });
-    items.chain(effects.incomplete.then(|| json!({"kind": "incomplete"}))).collect()
+    let incomplete = effects.incomplete.then_some(EffectJson::Incomplete { kind: "incomplete" });
+    items.map(EffectJson::Known).chain(incomplete).collect()
 }
 
 /// Whether `Plan` has failed because replicas run an earlier release.

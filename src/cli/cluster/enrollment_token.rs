@@ -1,5 +1,6 @@
 //! `muster cluster enrollment-token …`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -14,7 +15,7 @@ use muster_text::go_duration;
 use muster_views::enrollment::{AgentSetup, uses_text};
 use muster_views::management::attributes_text;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::enroll::Attributes;
 use super::fleet_failure;
@@ -82,6 +83,15 @@ impl EnrollmentTokens {
     }
 }
 
+#[derive(Serialize)]
+struct CreatedTokenJson<'a> {
+    token: TokenJson<'a>,
+    secret: &'a str,
+    kubernetes_commands: [String; 2],
+    agent_command: String,
+    pachyderm_values: String,
+}
+
 impl Create {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let ttl = self.ttl.map(checked_ttl).transpose()?;
@@ -121,14 +131,14 @@ impl Create {
             has_private_ca: server.roots != TrustedCertificates::System,
         };
         if self.remote.output == Format::Json {
-            let value = json!({
-                "token": token_json(&token),
-                "secret": created.secret,
-                "kubernetes_commands": setup.kubernetes_commands(),
-                "agent_command": setup.agent_command(),
-                "pachyderm_values": setup.pachyderm_values(),
-            });
-            return output::secret(&format!("{value:#}\n"));
+            let value = CreatedTokenJson {
+                token: token_json(&token),
+                secret: &created.secret,
+                kubernetes_commands: setup.kubernetes_commands(),
+                agent_command: setup.agent_command(),
+                pachyderm_values: setup.pachyderm_values(),
+            };
+            return output::secret(&output::json_text(value));
         }
         print_steps(&token, &setup);
         output::secret(&format!("{}\n", created.secret))
@@ -162,6 +172,11 @@ fn print_steps(token: &EnrollmentToken, setup: &AgentSetup<'_>) {
     output::write_stderr("\n");
 }
 
+#[derive(Serialize)]
+struct TokensJson<'a> {
+    tokens: Vec<TokenJson<'a>>,
+}
+
 async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let request = ListEnrollmentTokensRequest {};
@@ -173,8 +188,8 @@ async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failu
     let text =
         if rows.is_empty() { "no enrollment tokens\n".to_owned() } else { table(header, &rows) };
     let ids = found.tokens.iter().map(|token| token.id.clone()).collect();
-    let tokens: Vec<Value> = found.tokens.iter().map(token_json).collect();
-    remote.print(Listing::of_table(ids, text, json!({ "tokens": tokens })))
+    let tokens = found.tokens.iter().map(token_json).collect();
+    remote.print(Listing::of_table(ids, text, TokensJson { tokens }))
 }
 
 fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
@@ -189,20 +204,37 @@ fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
     ]
 }
 
-fn token_json(token: &EnrollmentToken) -> Value {
-    json!({
-        "id": token.id,
-        "description": token.description,
-        "cluster": token.cluster,
-        "region": token.region,
-        "tier": token.tier,
-        "labels": token.labels,
-        "max_uses": token.max_uses,
-        "reusable": token.reusable,
-        "suspended": token.suspended,
-        "uses": token.uses,
-        "created_by": token.created_by,
-        "created_at": time_json(token.created_at.as_ref()),
-        "expires_at": time_json(token.expires_at.as_ref()),
-    })
+#[derive(Serialize)]
+struct TokenJson<'a> {
+    id: &'a str,
+    description: &'a str,
+    cluster: &'a str,
+    region: &'a str,
+    tier: &'a str,
+    labels: &'a BTreeMap<String, String>,
+    max_uses: u32,
+    reusable: bool,
+    suspended: bool,
+    uses: u32,
+    created_by: &'a str,
+    created_at: Option<String>,
+    expires_at: Option<String>,
+}
+
+fn token_json(token: &EnrollmentToken) -> TokenJson<'_> {
+    TokenJson {
+        id: &token.id,
+        description: &token.description,
+        cluster: &token.cluster,
+        region: &token.region,
+        tier: &token.tier,
+        labels: &token.labels,
+        max_uses: token.max_uses,
+        reusable: token.reusable,
+        suspended: token.suspended,
+        uses: token.uses,
+        created_by: &token.created_by,
+        created_at: time_json(token.created_at.as_ref()),
+        expires_at: time_json(token.expires_at.as_ref()),
+    }
 }

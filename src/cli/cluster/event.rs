@@ -4,7 +4,7 @@ use muster_proto::v1::FleetEvent;
 pub(super) use muster_views::fleet::{
     EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::json::time_json;
 use crate::format::relative_time::whole_seconds;
@@ -30,24 +30,43 @@ pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
     [time, kind, notification, id, subject, region, principal, message]
 }
 
-pub fn event_json(event: &FleetEvent) -> Value {
-    json!({
-        "id": event.id,
-        "time": time_json(event.time.as_ref()),
-        "type": event.r#type,
-        "subject": event.subject,
-        "region": event.region,
-        "tier": event.tier,
-        "previous": event.previous,
-        "current": event.current,
-        "principal": event.principal,
-        "severity": event.severity,
-        "suppressed": event.suppressed,
-        "count": event.count,
-        "message": event.message,
-        "index": event.index,
-        "incident": (event.incident != 0).then_some(event.incident),
-    })
+#[derive(Serialize)]
+pub struct EventJson<'a> {
+    id: &'a str,
+    time: Option<String>,
+    r#type: &'a str,
+    subject: &'a str,
+    region: &'a str,
+    tier: &'a str,
+    previous: &'a str,
+    current: &'a str,
+    principal: &'a str,
+    severity: &'a str,
+    suppressed: &'a str,
+    count: u64,
+    message: &'a str,
+    index: u64,
+    incident: Option<u64>,
+}
+
+pub fn event_json(event: &FleetEvent) -> EventJson<'_> {
+    EventJson {
+        id: &event.id,
+        time: time_json(event.time.as_ref()),
+        r#type: &event.r#type,
+        subject: &event.subject,
+        region: &event.region,
+        tier: &event.tier,
+        previous: &event.previous,
+        current: &event.current,
+        principal: &event.principal,
+        severity: &event.severity,
+        suppressed: &event.suppressed,
+        count: event.count,
+        message: &event.message,
+        index: event.index,
+        incident: (event.incident != 0).then_some(event.incident),
+    }
 }
 
 #[cfg(test)]
@@ -57,6 +76,7 @@ pub(super) mod tests {
     use super::super::json::tests::ago;
     use super::*;
     use crate::format::table::table;
+    use crate::output;
 
     pub(in crate::cluster) fn event(kind: &str, message: &str) -> FleetEvent {
         FleetEvent {
@@ -107,6 +127,6 @@ pub(super) mod tests {
               "type": "ClusterLate"
             }
         "#]]
-        .assert_eq(&format!("{:#}\n", event_json(&late)));
+        .assert_eq(&format!("{:#}\n", output::to_json(event_json(&late))));
     }
 }

@@ -6,10 +6,10 @@ use clap::Args;
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
 use muster_state::events::{all_kinds, kind_name};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::{Status, Streaming};
 
-use super::event::{self, event_json};
+use super::event::{self, EventJson, event_json};
 use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
@@ -88,10 +88,15 @@ impl Events {
     }
 }
 
+#[derive(Serialize)]
+struct EventsJson<'a> {
+    events: Vec<EventJson<'a>>,
+}
+
 fn format_events(events: &[FleetEvent], format: FleetFormat) -> Result<String, Failure> {
-    let document = || json!({ "events": events.iter().map(event_json).collect::<Vec<Value>>() });
+    let document = || EventsJson { events: events.iter().map(event_json).collect() };
     match format {
-        FleetFormat::Json => Ok(format!("{:#}\n", document())),
+        FleetFormat::Json => Ok(output::json_text(document())),
         FleetFormat::Yaml => yaml(&document()),
         FleetFormat::Table | FleetFormat::Wide | FleetFormat::Name | FleetFormat::Csv => {
             EventFormatter::new(format).append(events)
@@ -126,7 +131,7 @@ impl EventFormatter {
         Ok(match self {
             Self::Table(table) => table.append(&events.map(event::row).collect::<Vec<_>>()),
             Self::Wide(table) => table.append(&events.map(event::wide_row).collect::<Vec<_>>()),
-            Self::Json => output::lines(events.map(event_json)),
+            Self::Json => output::lines(events.map(event_json).map(output::to_json)),
             Self::Yaml => yaml_documents(events.map(event_json))?,
             Self::Name => output::lines(events.map(|event| &event.id)),
             Self::Csv { needs_header } => {
@@ -166,6 +171,8 @@ impl Subscription for FollowedEvents {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -203,6 +210,9 @@ mod tests {
             &[FleetFormat::Csv, FleetFormat::Wide, FleetFormat::Name].map(twice).concat(),
         );
         let documents: Vec<Value> = serde_saphyr::from_multiple(&twice(FleetFormat::Yaml)).unwrap();
-        assert_eq!(documents, [event_json(&events[0]), event_json(&events[0])]);
+        assert_eq!(
+            documents,
+            [output::to_json(event_json(&events[0])), output::to_json(event_json(&events[0]))]
+        );
     }
 }

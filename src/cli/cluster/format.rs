@@ -8,9 +8,9 @@ use muster_views::fleet::{
     further_flags, interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
 };
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::json::{cluster_json, time_json};
+use super::json::{ClusterJson, cluster_json, time_json};
 use crate::format::relative_time::{ago, in_future};
 use crate::format::table::{GrowingTable, or_dash};
 use crate::output::{self, Exit, Failure};
@@ -61,6 +61,15 @@ pub(super) struct ListFormatter {
     has_headers: bool,
     /// The clusters so far.
     count: usize,
+}
+
+#[derive(Serialize)]
+struct ListEndJson {
+    total: u64,
+    index: u64,
+    time: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clusters: Option<[(); 0]>,
 }
 
 impl ListFormatter {
@@ -115,16 +124,12 @@ impl ListFormatter {
 
     /// The text after the clusters. `response` is the last page.
     pub(super) fn end(self, response: &ListResponse) -> Result<String, Failure> {
-        let mut fields = json!({
-            "total": response.total,
-            "index": response.index,
-            "time": time_json(response.time.as_ref()),
-        });
-        if self.count == 0
-            && let Some(fields) = fields.as_object_mut()
-        {
-            fields.insert("clusters".to_owned(), json!([]));
-        }
+        let fields = ListEndJson {
+            total: response.total,
+            index: response.index,
+            time: time_json(response.time.as_ref()),
+            clusters: (self.count == 0).then_some([]),
+        };
         Ok(match self.format {
             FleetFormat::Table | FleetFormat::Wide if !self.has_headers => String::new(),
             FleetFormat::Table | FleetFormat::Wide => {
@@ -135,8 +140,8 @@ impl ListFormatter {
                 };
                 format!("{} of {} clusters{own}\n", self.count, response.total)
             }
-            FleetFormat::Json if self.count == 0 => format!("{fields:#}\n"),
-            FleetFormat::Json => format!("{fields:#}\n").replacen('{', "\n  ],", 1),
+            FleetFormat::Json if self.count == 0 => output::json_text(fields),
+            FleetFormat::Json => output::json_text(fields).replacen('{', "\n  ],", 1),
             FleetFormat::Yaml => yaml(&fields)?,
             FleetFormat::Name | FleetFormat::Csv => String::new(),
         })
@@ -148,30 +153,37 @@ fn json_page(clusters: &[FleetCluster], before: usize) -> String {
     let mut text = String::new();
     for (position, cluster) in (before..).zip(clusters) {
         let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
-        let item = format!("\n{:#}", cluster_json(cluster));
+        let item = format!("\n{:#}", output::to_json(cluster_json(cluster)));
         text.extend([start, &item.replace('\n', "\n    ")]);
     }
     text
 }
 
+#[derive(Serialize)]
+struct PageJson<'a> {
+    clusters: Vec<ClusterJson<'a>>,
+}
+
 /// Continues the YAML list after `before` clusters. The key precedes only the first cluster.
 fn yaml_page(clusters: &[FleetCluster], before: usize) -> Result<String, Failure> {
-    let items: Vec<Value> = clusters.iter().map(cluster_json).collect();
-    let text = yaml(&json!({ "clusters": items }))?;
+    let items = clusters.iter().map(cluster_json).collect();
+    let text = yaml(&PageJson { clusters: items })?;
     Ok(match text.split_once('\n') {
         Some((_key, items)) if before > 0 => items.to_owned(),
         _ => text,
     })
 }
 
-pub(super) fn yaml(value: &Value) -> Result<String, Failure> {
-    serde_saphyr::to_string(value).map_err(|error| {
+pub(super) fn yaml(value: &impl Serialize) -> Result<String, Failure> {
+    serde_saphyr::to_string(&output::to_json(value)).map_err(|error| {
         Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
     })
 }
 
 /// One YAML document per value, for output that does not end.
-pub(super) fn yaml_documents(values: impl Iterator<Item = Value>) -> Result<String, Failure> {
+pub(super) fn yaml_documents(
+    values: impl Iterator<Item = impl Serialize>,
+) -> Result<String, Failure> {
     values.map(|value| Ok(format!("---\n{}", yaml(&value)?))).collect()
 }
 
@@ -230,6 +242,7 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
+    use serde_json::Value;
 
     use super::super::json::tests::{NOW, healthy, late, lost};
     use super::*;

@@ -1,65 +1,113 @@
 //! Texts and JSON about one cluster.
 
+use std::collections::BTreeMap;
+
 use muster_proto::v1::FleetCluster;
 use muster_views::fleet::{interval_ms, is_managed, liveness_name, source_name, state_name};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::management::management_json;
+use super::management::{ManagementJson, management_json};
 use crate::format::go_format;
 
 pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {
     time.map(|time| go_format::rfc3339_or_nil(Some(time)))
 }
 
-pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
+#[derive(Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of the output")]
+pub(crate) struct ClusterJson<'a> {
+    id: &'a str,
+    address: &'a str,
+    user_address: &'a str,
+    cluster_deployment_id: &'a str,
+    enterprise_server: bool,
+    version: &'a str,
+    auth_enabled: bool,
+    client_id: &'a str,
+    created_at: Option<String>,
+    last_heartbeat: Option<String>,
+    state: Option<&'static str>,
+    liveness: &'static str,
+    liveness_since: Option<String>,
+    component: &'a str,
+    state_since: Option<String>,
+    missed: u64,
+    next_state: Option<&'static str>,
+    next_state_at: Option<String>,
+    reason: &'a str,
+    region: &'a str,
+    tier: &'a str,
+    labels: &'a BTreeMap<String, String>,
+    reported_labels: &'a [String],
+    region_reported: bool,
+    interval_ms: Option<u64>,
+    interval_source: &'static str,
+    maintenance_until: Option<String>,
+    maintenance_name: &'a str,
+    maintenance_reason: &'a str,
+    muted: bool,
+    muted_until: Option<String>,
+    mute_reason: &'a str,
+    flapping: bool,
+    unobserved: bool,
+    restarting: bool,
+    secret_rejected: bool,
+    suppressed: bool,
+    agent_problem: &'a str,
+    managed: bool,
+    management: Option<ManagementJson<'a>>,
+    license_pending: bool,
+}
+
+pub(crate) fn cluster_json(cluster: &FleetCluster) -> ClusterJson<'_> {
     let state = |state| match state_name(state) {
         "" => None,
         name => Some(name),
     };
-    json!({
-        "id": cluster.id,
-        "address": cluster.address,
-        "user_address": cluster.user_address,
-        "cluster_deployment_id": cluster.cluster_deployment_id,
-        "enterprise_server": cluster.enterprise_server,
-        "version": cluster.version,
-        "auth_enabled": cluster.auth_enabled,
-        "client_id": cluster.client_id,
-        "created_at": time_json(cluster.created_at.as_ref()),
-        "last_heartbeat": time_json(cluster.last_heartbeat.as_ref()),
-        "state": state(cluster.state()),
-        "liveness": liveness_name(cluster.liveness()),
-        "liveness_since": time_json(cluster.liveness_since.as_ref()),
-        "component": cluster.component,
-        "state_since": time_json(cluster.state_since.as_ref()),
-        "missed": cluster.missed,
-        "next_state": state(cluster.next_state()),
-        "next_state_at": time_json(cluster.next_state_at.as_ref()),
-        "reason": cluster.reason,
-        "region": cluster.region,
-        "tier": cluster.tier,
-        "labels": cluster.labels,
-        "reported_labels": cluster.reported_labels,
-        "region_reported": cluster.region_reported,
-        "interval_ms": interval_ms(cluster),
-        "interval_source": source_name(cluster.interval_source()),
-        "maintenance_until": time_json(cluster.maintenance_until.as_ref()),
-        "maintenance_name": cluster.maintenance_name,
-        "maintenance_reason": cluster.maintenance_reason,
-        "muted": cluster.muted,
-        "muted_until": time_json(cluster.muted_until.as_ref()),
-        "mute_reason": cluster.mute_reason,
-        "flapping": cluster.flapping,
-        "unobserved": cluster.unobserved,
-        "restarting": cluster.restarting,
-        "secret_rejected": cluster.secret_rejected,
-        "suppressed": cluster.suppressed,
-        "agent_problem": cluster.agent_problem,
-        "managed": is_managed(cluster),
-        "management": cluster.management.as_ref().map(management_json),
-        "license_pending": cluster.license_pending,
-    })
+    ClusterJson {
+        id: &cluster.id,
+        address: &cluster.address,
+        user_address: &cluster.user_address,
+        cluster_deployment_id: &cluster.cluster_deployment_id,
+        enterprise_server: cluster.enterprise_server,
+        version: &cluster.version,
+        auth_enabled: cluster.auth_enabled,
+        client_id: &cluster.client_id,
+        created_at: time_json(cluster.created_at.as_ref()),
+        last_heartbeat: time_json(cluster.last_heartbeat.as_ref()),
+        state: state(cluster.state()),
+        liveness: liveness_name(cluster.liveness()),
+        liveness_since: time_json(cluster.liveness_since.as_ref()),
+        component: &cluster.component,
+        state_since: time_json(cluster.state_since.as_ref()),
+        missed: cluster.missed,
+        next_state: state(cluster.next_state()),
+        next_state_at: time_json(cluster.next_state_at.as_ref()),
+        reason: &cluster.reason,
+        region: &cluster.region,
+        tier: &cluster.tier,
+        labels: &cluster.labels,
+        reported_labels: &cluster.reported_labels,
+        region_reported: cluster.region_reported,
+        interval_ms: interval_ms(cluster),
+        interval_source: source_name(cluster.interval_source()),
+        maintenance_until: time_json(cluster.maintenance_until.as_ref()),
+        maintenance_name: &cluster.maintenance_name,
+        maintenance_reason: &cluster.maintenance_reason,
+        muted: cluster.muted,
+        muted_until: time_json(cluster.muted_until.as_ref()),
+        mute_reason: &cluster.mute_reason,
+        flapping: cluster.flapping,
+        unobserved: cluster.unobserved,
+        restarting: cluster.restarting,
+        secret_rejected: cluster.secret_rejected,
+        suppressed: cluster.suppressed,
+        agent_problem: &cluster.agent_problem,
+        managed: is_managed(cluster),
+        management: cluster.management.as_ref().map(management_json),
+        license_pending: cluster.license_pending,
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use muster_proto::v1::{ClusterCondition, ClusterManagement, FleetCluster, PolicyDrift};
 use muster_views::management::{drift_name, failed_conditions, management_fields};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::json::time_json;
 use crate::format::relative_time::ago;
@@ -44,33 +44,65 @@ pub(super) fn drift_table(cluster: &FleetCluster, now: Option<&Timestamp>) -> Op
     (!drift.is_empty()).then(|| table(header, &drift.iter().map(row).collect::<Vec<_>>()))
 }
 
-pub(super) fn management_json(management: &ClusterManagement) -> Value {
-    let drift = management.drift.iter().map(|it| {
-        json!({
-            "kind": drift_name(it),
-            "policy": it.policy,
-            "project": it.project,
-            "principal": it.principal,
-            "role": it.role,
-            "detail": it.detail,
-            "since": time_json(it.since.as_ref()),
-        })
+#[derive(Serialize)]
+pub(super) struct ManagementJson<'a> {
+    conditions: Vec<ConditionJson<'a>>,
+    enrolled_at: Option<String>,
+    clients: &'a [String],
+    policies: &'a [String],
+    policies_applied: bool,
+    locks_applied: bool,
+    problem: &'a str,
+    drift: Vec<DriftJson<'a>>,
+    has_newer_state: bool,
+    rotation_requested_at: Option<String>,
+    rotated_at: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ConditionJson<'a> {
+    name: &'a str,
+    status: &'a str,
+    detail: &'a str,
+    remedy: &'a str,
+}
+
+#[derive(Serialize)]
+struct DriftJson<'a> {
+    kind: &'static str,
+    policy: &'a str,
+    project: &'a str,
+    principal: &'a str,
+    role: &'a str,
+    detail: &'a str,
+    since: Option<String>,
+}
+
+pub(super) fn management_json(management: &ClusterManagement) -> ManagementJson<'_> {
+    let drift = management.drift.iter().map(|it| DriftJson {
+        kind: drift_name(it),
+        policy: &it.policy,
+        project: &it.project,
+        principal: &it.principal,
+        role: &it.role,
+        detail: &it.detail,
+        since: time_json(it.since.as_ref()),
     });
     let conditions = management.conditions.iter().map(|condition| {
         let ClusterCondition { name, status, detail, remedy } = condition;
-        json!({ "name": name, "status": status, "detail": detail, "remedy": remedy })
+        ConditionJson { name, status, detail, remedy }
     });
-    json!({
-        "conditions": conditions.collect::<Vec<_>>(),
-        "enrolled_at": time_json(management.enrolled_at.as_ref()),
-        "clients": management.clients,
-        "policies": management.policies,
-        "policies_applied": management.policies_applied,
-        "locks_applied": management.locks_applied,
-        "problem": management.problem,
-        "drift": drift.collect::<Vec<_>>(),
-        "has_newer_state": management.has_newer_state,
-        "rotation_requested_at": time_json(management.rotation_requested_at.as_ref()),
-        "rotated_at": time_json(management.rotated_at.as_ref()),
-    })
+    ManagementJson {
+        conditions: conditions.collect(),
+        enrolled_at: time_json(management.enrolled_at.as_ref()),
+        clients: &management.clients,
+        policies: &management.policies,
+        policies_applied: management.policies_applied,
+        locks_applied: management.locks_applied,
+        problem: &management.problem,
+        drift: drift.collect(),
+        has_newer_state: management.has_newer_state,
+        rotation_requested_at: time_json(management.rotation_requested_at.as_ref()),
+        rotated_at: time_json(management.rotated_at.as_ref()),
+    }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{DeclareOutageRequest, Outage as OutageMessage};
-use serde_json::json;
+use serde::Serialize;
 
 use super::fleet_failure;
 use super::json::time_json;
@@ -26,6 +26,13 @@ pub(crate) struct Outage {
     region: String,
     #[command(flatten)]
     remote: Remote,
+}
+
+#[derive(Serialize)]
+struct OutageJson<'a> {
+    start: Option<String>,
+    end: Option<String>,
+    region: &'a str,
 }
 
 impl Outage {
@@ -51,12 +58,10 @@ impl Outage {
                 let end = whole_seconds(Some(&end));
                 format!("missing heartbeats of {clusters} from {start} to {end} are excused\n")
             },
-            || {
-                json!({
-                    "start": time_json(Some(&start)),
-                    "end": time_json(Some(&end)),
-                    "region": self.region,
-                })
+            || OutageJson {
+                start: time_json(Some(&start)),
+                end: time_json(Some(&end)),
+                region: &self.region,
             },
         )
     }

@@ -6,9 +6,9 @@ use muster_proto::v1::{
     GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListLocksRequest, ListLocksResponse,
     ListPoliciesRequest, ListPoliciesResponse, PolicyStatus,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::sample;
+use super::sample::{self, SampleJson};
 use crate::client::connect::{Server, with_timeout};
 use crate::status::StatusProblem;
 
@@ -22,6 +22,16 @@ pub(crate) struct ManagementOverview {
     policies: ListPoliciesResponse,
     /// The first page.
     locks: ListLocksResponse,
+}
+
+#[derive(Serialize)]
+pub(crate) struct OverviewJson<'a> {
+    license_pending: SampleJson,
+    newer_state: SampleJson,
+    unconfirmed_locks: Vec<&'a str>,
+    lost_locks: &'a [String],
+    pending_policies: Vec<&'a str>,
+    drifted_policies: Vec<&'a str>,
 }
 
 impl ManagementOverview {
@@ -103,15 +113,15 @@ impl ManagementOverview {
         problems
     }
 
-    pub(crate) fn json(&self) -> Value {
-        json!({
-            "license_pending": sample::json(self.license.pending.as_ref()),
-            "newer_state": sample::json(self.policies.newer_state.as_ref()),
-            "unconfirmed_locks": self.unconfirmed_locks(),
-            "lost_locks": self.locks.lost,
-            "pending_policies": self.pending_policies(),
-            "drifted_policies": self.drifted_policies(),
-        })
+    pub(crate) fn json(&self) -> OverviewJson<'_> {
+        OverviewJson {
+            license_pending: sample::json(self.license.pending.as_ref()),
+            newer_state: sample::json(self.policies.newer_state.as_ref()),
+            unconfirmed_locks: self.unconfirmed_locks(),
+            lost_locks: &self.locks.lost,
+            pending_policies: self.pending_policies(),
+            drifted_policies: self.drifted_policies(),
+        }
     }
 }
 

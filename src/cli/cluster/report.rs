@@ -97,7 +97,7 @@ impl Report {
 
         output::data(&match self.output {
             ReportFormat::Table => report_table(&report) + &downtimes_table(&report),
-            ReportFormat::Json => format!("{:#}\n", report_json(&report)),
+            ReportFormat::Json => output::json_text(report_json(&report)),
             ReportFormat::Csv => csv_header() + &csv_rows(&report),
         })
     }

@@ -7,7 +7,7 @@ use muster_text::format_duration;
 use muster_views::availability::{
     confirmed_downtime, covered_until, milliseconds, percent, report_state,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::json::time_json;
 use crate::format::relative_time::{milliseconds_between, whole_seconds};
@@ -118,72 +118,134 @@ fn versions(report: &ReportResponse) -> Vec<(&str, usize)> {
     counts
 }
 
-pub(super) fn report_json(report: &ReportResponse) -> Value {
+#[derive(Serialize)]
+pub(super) struct ReportJson<'a> {
+    since: Option<String>,
+    until: Option<String>,
+    total: u64,
+    clusters: Vec<ClusterJson<'a>>,
+    versions: Vec<VersionJson<'a>>,
+    license: Option<LicenseJson<'a>>,
+    muster: Option<ClusterJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct LicenseJson<'a> {
+    state: &'a str,
+    expires: Option<String>,
+    clusters: u64,
+    max_clusters: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct VersionJson<'a> {
+    version: &'a str,
+    clusters: usize,
+}
+
+pub(super) fn report_json(report: &ReportResponse) -> ReportJson<'_> {
     let clusters = report.clusters.iter().map(|cluster| cluster_json(cluster, report));
     let versions = versions(report).into_iter();
-    let versions =
-        versions.map(|(version, count)| json!({ "version": version, "clusters": count }));
-    let license = report.license.as_ref().map(|it| {
-        json!({
-            "state": it.state,
-            "expires": time_json(it.expires.as_ref()),
-            "clusters": it.clusters,
-            "max_clusters": it.max_clusters,
-        })
+    let versions = versions.map(|(version, count)| VersionJson { version, clusters: count });
+    let license = report.license.as_ref().map(|it| LicenseJson {
+        state: &it.state,
+        expires: time_json(it.expires.as_ref()),
+        clusters: it.clusters,
+        max_clusters: it.max_clusters,
     });
-    json!({
-        "since": time_json(report.since.as_ref()),
-        "until": time_json(report.until.as_ref()),
-        "total": report.total,
-        "clusters": clusters.collect::<Value>(),
-        "versions": versions.collect::<Value>(),
-        "license": license,
-        "muster": report.muster.as_ref().map(|muster| cluster_json(muster, report)),
-    })
+    ReportJson {
+        since: time_json(report.since.as_ref()),
+        until: time_json(report.until.as_ref()),
+        total: report.total,
+        clusters: clusters.collect(),
+        versions: versions.collect(),
+        license,
+        muster: report.muster.as_ref().map(|muster| cluster_json(muster, report)),
+    }
 }
 
-fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    id: &'a str,
+    state: &'static str,
+    region: &'a str,
+    tier: &'a str,
+    version: &'a str,
+    uses_license: bool,
+    since: Option<String>,
+    until: Option<String>,
+    deleted_at: Option<String>,
+    availability_percent: Option<f64>,
+    downtime_ms: Option<u64>,
+    downtimes: Option<u32>,
+    planned_downtime_ms: Option<u64>,
+    confirmed_downtime_ms: Option<u64>,
+    unknown_ms: Option<u64>,
+    history: Vec<DowntimeJson<'a>>,
+    excused: Vec<DowntimeJson<'a>>,
+    daily_totals: Vec<DayJson>,
+}
+
+fn cluster_json<'a>(cluster: &'a ClusterReport, report: &ReportResponse) -> ClusterJson<'a> {
     let known = cluster.availability;
-    json!({
-        "id": cluster.id,
-        "state": report_state(cluster),
-        "region": cluster.region,
-        "tier": cluster.tier,
-        "version": cluster.version,
-        "uses_license": cluster.uses_license,
-        "since": known.and_then(|it| time_json(it.since.as_ref())),
-        "until": known.and(time_json(covered_until(cluster, report.until).as_ref())),
-        "deleted_at": time_json(cluster.deleted_at.as_ref()),
-        "availability_percent": known.and_then(|it| it.up_ppm).map(percent),
-        "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
-        "downtimes": known.map(|it| it.downtimes),
-        "planned_downtime_ms": known.and_then(|it| milliseconds(it.planned_downtime)),
-        "confirmed_downtime_ms": known.and_then(|it| milliseconds(it.confirmed_downtime)),
-        "unknown_ms": known.and_then(|it| milliseconds(it.unknown_time)),
-        "history": cluster.downtimes.iter().map(downtime_json).collect::<Value>(),
-        "excused": cluster.excused.iter().map(downtime_json).collect::<Value>(),
-        "daily_totals": cluster.daily_totals.iter().map(day_json).collect::<Value>(),
-    })
+    ClusterJson {
+        id: &cluster.id,
+        state: report_state(cluster),
+        region: &cluster.region,
+        tier: &cluster.tier,
+        version: &cluster.version,
+        uses_license: cluster.uses_license,
+        since: known.and_then(|it| time_json(it.since.as_ref())),
+        until: known.and(time_json(covered_until(cluster, report.until).as_ref())),
+        deleted_at: time_json(cluster.deleted_at.as_ref()),
+        availability_percent: known.and_then(|it| it.up_ppm).map(percent),
+        downtime_ms: known.and_then(|it| milliseconds(it.downtime)),
+        downtimes: known.map(|it| it.downtimes),
+        planned_downtime_ms: known.and_then(|it| milliseconds(it.planned_downtime)),
+        confirmed_downtime_ms: known.and_then(|it| milliseconds(it.confirmed_downtime)),
+        unknown_ms: known.and_then(|it| milliseconds(it.unknown_time)),
+        history: cluster.downtimes.iter().map(downtime_json).collect(),
+        excused: cluster.excused.iter().map(downtime_json).collect(),
+        daily_totals: cluster.daily_totals.iter().map(day_json).collect(),
+    }
 }
 
-fn day_json(day: &DailyTotal) -> Value {
-    json!({
-        "start": time_json(day.start.as_ref()),
-        "end": time_json(day.end.as_ref()),
-        "confirmed_downtime_ms": milliseconds(day.confirmed_downtime),
-        "unknown_ms": milliseconds(day.unknown_time),
-        "planned_downtime_ms": milliseconds(day.planned_downtime),
-    })
+#[derive(Serialize)]
+struct DayJson {
+    start: Option<String>,
+    end: Option<String>,
+    confirmed_downtime_ms: Option<u64>,
+    unknown_ms: Option<u64>,
+    planned_downtime_ms: Option<u64>,
 }
 
-fn downtime_json(downtime: &ClusterDowntime) -> Value {
-    json!({
-        "start": time_json(downtime.start.as_ref()),
-        "end": time_json(downtime.end.as_ref()),
-        "planned": downtime.planned,
-        "cause": downtime.cause,
-        "component": downtime.component,
-    })
+fn day_json(day: &DailyTotal) -> DayJson {
+    DayJson {
+        start: time_json(day.start.as_ref()),
+        end: time_json(day.end.as_ref()),
+        confirmed_downtime_ms: milliseconds(day.confirmed_downtime),
+        unknown_ms: milliseconds(day.unknown_time),
+        planned_downtime_ms: milliseconds(day.planned_downtime),
+    }
+}
+
+#[derive(Serialize)]
+struct DowntimeJson<'a> {
+    start: Option<String>,
+    end: Option<String>,
+    planned: bool,
+    cause: &'a str,
+    component: &'a str,
+}
+
+fn downtime_json(downtime: &ClusterDowntime) -> DowntimeJson<'_> {
+    DowntimeJson {
+        start: time_json(downtime.start.as_ref()),
+        end: time_json(downtime.end.as_ref()),
+        planned: downtime.planned,
+        cause: &downtime.cause,
+        component: &downtime.component,
+    }
 }
 
 /// Empty if there was no downtime.

@@ -9,7 +9,7 @@ use muster_proto::v1::{
 use muster_text::go_duration;
 use muster_views::fleet::is_managed;
 use muster_views::management::failed_conditions;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Status;
 
 use super::change::{Mode, Plan, check_found, targets};
@@ -20,6 +20,7 @@ use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::Format;
+use crate::cluster::sample::SampleJson;
 use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
@@ -38,6 +39,14 @@ pub(crate) struct RotateSecrets {
     // The last one, as clap continues its heading.
     #[command(flatten, next_help_heading = "Filter")]
     filter: Filter,
+}
+
+#[derive(Serialize)]
+struct RotationJson<'a> {
+    requested: SampleJson,
+    skipped: SampleJson,
+    unfinished: &'a [String],
+    dry_run: bool,
 }
 
 impl RotateSecrets {
@@ -92,13 +101,13 @@ impl RotateSecrets {
 
         output::data(&match options.remote.output {
             Format::Json => {
-                let value = json!({
-                    "requested": sample::json(planned.requested.as_ref()),
-                    "skipped": sample::json(planned.skipped.as_ref()),
-                    "unfinished": unfinished,
-                    "dry_run": options.dry_run,
-                });
-                format!("{value:#}\n")
+                let value = RotationJson {
+                    requested: sample::json(planned.requested.as_ref()),
+                    skipped: sample::json(planned.skipped.as_ref()),
+                    unfinished: &unfinished,
+                    dry_run: options.dry_run,
+                };
+                output::json_text(value)
             }
             Format::Table if options.dry_run || !unfinished.is_empty() => String::new(),
             Format::Table => format!("rotated the secrets of {}\n", plan.text()),

@@ -2,7 +2,7 @@
 
 use muster_proto::v1::ClusterSample;
 use muster_views::effects::clusters_text;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::change::Plan;
 
@@ -20,7 +20,14 @@ pub(crate) fn text(sample: Option<&ClusterSample>) -> String {
     clusters_text(total(sample), &plan(sample).ids, sample.map_or(0, |sample| sample.unmanaged))
 }
 
-pub(crate) fn json(sample: Option<&ClusterSample>) -> Value {
+#[derive(Serialize)]
+pub(crate) struct SampleJson {
+    total: u64,
+    unmanaged: u64,
+    ids: Vec<String>,
+}
+
+pub(crate) fn json(sample: Option<&ClusterSample>) -> SampleJson {
     let Plan { clusters, ids, .. } = plan(sample);
-    json!({ "total": clusters, "unmanaged": sample.map_or(0, |it| it.unmanaged), "ids": ids })
+    SampleJson { total: clusters, unmanaged: sample.map_or(0, |it| it.unmanaged), ids }
 }

@@ -9,7 +9,8 @@ use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, WatchRequest, W
 use muster_text::csv;
 use muster_views::fleet::{CSV_COLUMNS, csv_rows, csv_table};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
@@ -155,12 +156,18 @@ fn has_changed(previous: &FleetCluster, cluster: &FleetCluster) -> bool {
     stable(previous) != stable(cluster)
 }
 
+#[derive(Serialize)]
+struct RemovedJson {
+    id: String,
+    removed: bool,
+}
+
 fn change_objects(
     changed: Vec<&FleetCluster>,
     removed: Vec<String>,
 ) -> impl Iterator<Item = Value> {
-    let removed = removed.into_iter().map(|id| json!({ "id": id, "removed": true }));
-    changed.into_iter().map(cluster_json).chain(removed)
+    let removed = removed.into_iter().map(|id| output::to_json(RemovedJson { id, removed: true }));
+    changed.into_iter().map(cluster_json).map(output::to_json).chain(removed)
 }
 
 fn removed_csv_line(id: &str) -> String {

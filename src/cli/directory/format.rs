@@ -7,7 +7,7 @@ use muster_text::escape::escape_line;
 use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
 use muster_views::shell::quote;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::cluster::json::time_json;
 use crate::format::relative_time::ago;
@@ -122,56 +122,123 @@ fn unlisted_line(removals: Option<&Removals>) -> String {
     }
 }
 
-pub(crate) fn removal_json(removal: &Removal) -> Value {
-    json!({
-        "address": removal.address,
-        "user_id": removal.user_id,
-        "reason": removal.reason,
-        "locks": removal.locks,
-        "time": time_json(removal.time.as_ref()),
-    })
+#[derive(Serialize)]
+pub(crate) struct RemovalJson<'a> {
+    address: &'a str,
+    user_id: &'a str,
+    reason: &'a str,
+    locks: bool,
+    time: Option<String>,
 }
 
-pub(crate) fn removals_json(removals: Option<&Removals>) -> Value {
-    let items: Value = listed(removals).iter().map(removal_json).collect();
-    json!({ "total": total(removals), "listed": items })
+pub(crate) fn removal_json(removal: &Removal) -> RemovalJson<'_> {
+    RemovalJson {
+        address: &removal.address,
+        user_id: &removal.user_id,
+        reason: &removal.reason,
+        locks: removal.locks,
+        time: time_json(removal.time.as_ref()),
+    }
 }
 
-fn gap_json(gap: &DirectoryGap) -> Value {
-    json!({
-        "kind": gap.kind,
-        "incident": gap.is_incident,
-        "text": gap.text,
-        "remedy": gap.remedy,
-        "total": gap.total,
-        "listed": gap.subjects,
-    })
+#[derive(Serialize)]
+pub(crate) struct RemovalsJson<'a> {
+    total: u64,
+    listed: Vec<RemovalJson<'a>>,
 }
 
-fn reason_json(reason: &HeldReason) -> Value {
-    json!({ "name": reason.name, "text": reason.text, "users": reason.users, "version": reason.version })
+pub(crate) fn removals_json(removals: Option<&Removals>) -> RemovalsJson<'_> {
+    let items = listed(removals).iter().map(removal_json).collect();
+    RemovalsJson { total: total(removals), listed: items }
 }
 
-pub(super) fn directory_json(directory: &Directory) -> Value {
-    json!({
-        "connector": directory.connector,
-        "protocol": protocol(directory),
-        "state": DirectoryState::of(directory).name(),
-        "accounts": directory.accounts,
-        "max_removal_percent": directory.max_removal_percent,
-        "users_checked_at": time_json(directory.users_checked_at.as_ref()),
-        "groups_checked_at": time_json(directory.groups_checked_at.as_ref()),
-        "error": directory.error,
-        "scim_url": directory.scim_url,
-        "last_request_at": time_json(directory.last_request_at.as_ref()),
-        "scim_users": directory.scim_users,
-        "scim_groups": directory.scim_groups,
-        "unmatched": { "total": directory.unmatched_total, "listed": directory.unmatched },
-        "held": removals_json(directory.held.as_ref()),
-        "held_version": directory.held_version,
-        "held_reasons": directory.held_reasons.iter().map(reason_json).collect::<Value>(),
-        "gaps": directory.gaps.iter().map(gap_json).collect::<Value>(),
-        "server": directory.server,
-        "removed": removals_json(directory.removed.as_ref()),
-    })
+#[derive(Serialize)]
+struct GapJson<'a> {
+    kind: &'a str,
+    incident: bool,
+    text: &'a str,
+    remedy: &'a str,
+    total: u64,
+    listed: &'a [String],
+}
+
+fn gap_json(gap: &DirectoryGap) -> GapJson<'_> {
+    GapJson {
+        kind: &gap.kind,
+        incident: gap.is_incident,
+        text: &gap.text,
+        remedy: &gap.remedy,
+        total: gap.total,
+        listed: &gap.subjects,
+    }
+}
+
+#[derive(Serialize)]
+struct ReasonJson<'a> {
+    name: &'a str,
+    text: &'a str,
+    users: u64,
+    version: &'a str,
+}
+
+fn reason_json(reason: &HeldReason) -> ReasonJson<'_> {
+    ReasonJson {
+        name: &reason.name,
+        text: &reason.text,
+        users: reason.users,
+        version: &reason.version,
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct DirectoryJson<'a> {
+    connector: &'a str,
+    protocol: &'static str,
+    state: &'static str,
+    accounts: u64,
+    max_removal_percent: u32,
+    users_checked_at: Option<String>,
+    groups_checked_at: Option<String>,
+    error: &'a str,
+    scim_url: &'a str,
+    last_request_at: Option<String>,
+    scim_users: u64,
+    scim_groups: u64,
+    unmatched: UnmatchedJson<'a>,
+    held: RemovalsJson<'a>,
+    held_version: &'a str,
+    held_reasons: Vec<ReasonJson<'a>>,
+    gaps: Vec<GapJson<'a>>,
+    server: &'a str,
+    removed: RemovalsJson<'a>,
+}
+
+#[derive(Serialize)]
+struct UnmatchedJson<'a> {
+    total: u64,
+    listed: &'a [String],
+}
+
+pub(super) fn directory_json(directory: &Directory) -> DirectoryJson<'_> {
+    DirectoryJson {
+        connector: &directory.connector,
+        protocol: protocol(directory),
+        state: DirectoryState::of(directory).name(),
+        accounts: directory.accounts,
+        max_removal_percent: directory.max_removal_percent,
+        users_checked_at: time_json(directory.users_checked_at.as_ref()),
+        groups_checked_at: time_json(directory.groups_checked_at.as_ref()),
+        error: &directory.error,
+        scim_url: &directory.scim_url,
+        last_request_at: time_json(directory.last_request_at.as_ref()),
+        scim_users: directory.scim_users,
+        scim_groups: directory.scim_groups,
+        unmatched: UnmatchedJson { total: directory.unmatched_total, listed: &directory.unmatched },
+        held: removals_json(directory.held.as_ref()),
+        held_version: &directory.held_version,
+        held_reasons: directory.held_reasons.iter().map(reason_json).collect(),
+        gaps: directory.gaps.iter().map(gap_json).collect(),
+        server: &directory.server,
+        removed: removals_json(directory.removed.as_ref()),
+    }
 }

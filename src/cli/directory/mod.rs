@@ -2,18 +2,21 @@
 
 pub(crate) mod format;
 
+use std::collections::BTreeMap;
+
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use muster_proto::v1::{DecideRemovalsRequest, ListDirectoriesRequest, ListDirectoriesResponse};
 use muster_views::directory::{keep_only_reason, total, uses_scim};
 use muster_views::shell::quote;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::fleet_failure;
+use crate::directory::format::{DirectoryJson, RemovalsJson};
 use crate::output::{self, Failure};
 
 /// Show users removed by LDAP or SCIM, and review mass removals.
@@ -77,15 +80,16 @@ async fn fetch(server: &Server, connector: &str) -> Result<ListDirectoriesRespon
     found.map_err(|status| fleet_failure(server, "cannot read the directories of", &status))
 }
 
+#[derive(Serialize)]
+struct DirectoriesJson<'a> {
+    directories: Vec<DirectoryJson<'a>>,
+}
+
 async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
     let found = fetch(&remote.connect(invocation).await?, "").await?;
     let ids = found.directories.iter().map(|directory| directory.connector.clone()).collect();
-    let directories: Value = found.directories.iter().map(format::directory_json).collect();
-    remote.print(Listing::of_table(
-        ids,
-        format::list(&found),
-        json!({ "directories": directories }),
-    ))
+    let directories = found.directories.iter().map(format::directory_json).collect();
+    remote.print(Listing::of_table(ids, format::list(&found), DirectoriesJson { directories }))
 }
 
 impl Describe {
@@ -97,6 +101,13 @@ impl Describe {
             || format::directory_json(&directory),
         )
     }
+}
+
+#[derive(Serialize)]
+struct DecisionJson<'a> {
+    dry_run: bool,
+    #[serde(flatten)]
+    outcome: BTreeMap<&'static str, RemovalsJson<'a>>,
 }
 
 impl Decide {
@@ -155,7 +166,10 @@ impl Decide {
             Format::Table => format!("{outcome} {count} removal(s)\n"),
             Format::Json => {
                 let removals = format::removals_json(directory.held.as_ref());
-                format!("{:#}\n", json!({ outcome: removals, "dry_run": options.dry_run }))
+                output::json_text(DecisionJson {
+                    dry_run: options.dry_run,
+                    outcome: [(outcome, removals)].into(),
+                })
             }
         })
     }

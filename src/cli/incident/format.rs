@@ -1,5 +1,8 @@
 //! Texts and JSON about incidents.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use muster_proto::v1::{
     DescribeIncidentResponse, FleetCluster, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
     ListIncidentsResponse,
@@ -9,10 +12,10 @@ use muster_views::condition::title_for_people;
 use muster_views::condition::{incident_step, is_outage_alert};
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::cluster::condition::condition_lines;
-use crate::cluster::event::event_json;
+use crate::cluster::event::{EventJson, event_json};
 use crate::format::go_format;
 use crate::format::relative_time::{ago, milliseconds_between, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
@@ -193,61 +196,119 @@ fn delivery_row(delivery: &IncidentDelivery) -> [String; 4] {
     [receiver.clone(), delivered.to_string(), waiting.to_string(), or_dash(error)]
 }
 
-pub(crate) fn list_json(response: &ListIncidentsResponse) -> Value {
-    json!({
-        "incidents": response.incidents.iter().map(incident_json).collect::<Vec<_>>(),
-        "omitted": response.omitted,
-    })
+#[derive(Serialize)]
+pub(crate) struct IncidentsJson<'a> {
+    incidents: Vec<IncidentJson<'a>>,
+    omitted: u64,
+}
+
+pub(crate) fn list_json(response: &ListIncidentsResponse) -> IncidentsJson<'_> {
+    IncidentsJson {
+        incidents: response.incidents.iter().map(incident_json).collect(),
+        omitted: response.omitted,
+    }
+}
+
+#[derive(Serialize)]
+struct DeliveryJson<'a> {
+    receiver: &'a str,
+    delivered: u64,
+    waiting: u64,
+    error: &'a str,
+}
+
+#[derive(Serialize)]
+struct TimelineEntryJson<'a> {
+    change: &'a str,
+    event: Option<EventJson<'a>>,
+}
+
+#[derive(Serialize)]
+pub(super) struct DescriptionJson<'a> {
+    #[serde(flatten)]
+    incident: IncidentJson<'a>,
+    timeline: Vec<TimelineEntryJson<'a>>,
+    deliveries: Vec<DeliveryJson<'a>>,
 }
 
 /// The fields of the incident, its timeline and its deliveries.
-pub(super) fn description_json(response: &DescribeIncidentResponse) -> Value {
-    let mut value = incident_json(&response.incident.clone().unwrap_or_default());
-    let timeline = response
-        .timeline
-        .iter()
-        .map(|it| json!({ "change": it.change, "event": it.event.as_ref().map(event_json) }));
-    let deliveries = response.deliveries.iter().map(|it| {
-        json!({
-            "receiver": it.receiver,
-            "delivered": it.delivered,
-            "waiting": it.waiting,
-            "error": it.error,
-        })
+pub(super) fn description_json(response: &DescribeIncidentResponse) -> DescriptionJson<'_> {
+    static EMPTY: LazyLock<FleetIncident> = LazyLock::new(FleetIncident::default);
+    let incident = incident_json(response.incident.as_ref().unwrap_or(&EMPTY));
+    let timeline = response.timeline.iter().map(|it| TimelineEntryJson {
+        change: &it.change,
+        event: it.event.as_ref().map(event_json),
     });
-    if let Some(fields) = value.as_object_mut() {
-        fields.insert("timeline".to_owned(), timeline.collect());
-        fields.insert("deliveries".to_owned(), deliveries.collect());
-    }
-    value
+    let deliveries = response.deliveries.iter().map(|it| DeliveryJson {
+        receiver: &it.receiver,
+        delivered: it.delivered,
+        waiting: it.waiting,
+        error: &it.error,
+    });
+    DescriptionJson { incident, timeline: timeline.collect(), deliveries: deliveries.collect() }
 }
 
-fn incident_json(incident: &FleetIncident) -> Value {
+#[derive(Serialize)]
+struct IncidentJson<'a> {
+    id: u64,
+    state: &'static str,
+    severity: &'a str,
+    alert: &'a str,
+    problem: &'a str,
+    title: &'a str,
+    subject: &'a str,
+    message: &'a str,
+    next_step: &'a str,
+    runbook: &'a str,
+    runbook_url: &'a str,
+    region: &'a str,
+    tier: &'a str,
+    address: &'a str,
+    labels: &'a BTreeMap<String, String>,
+    reported_labels: &'a [String],
+    last_seen: Option<String>,
+    opened_at: Option<String>,
+    acknowledgement: Option<AcknowledgementJson<'a>>,
+    resolved_at: Option<String>,
+    merged: u64,
+}
+
+#[derive(Serialize)]
+struct AcknowledgementJson<'a> {
+    time: Option<String>,
+    principal: &'a str,
+    note: &'a str,
+}
+
+fn incident_json(incident: &FleetIncident) -> IncidentJson<'_> {
     let time = |time: Option<Timestamp>| time.map(|it| go_format::rfc3339_or_nil(Some(&it)));
     let acknowledgement = incident.acknowledgement.as_ref();
-    let acknowledgement = acknowledgement
-        .map(|it| json!({ "time": time(it.time), "principal": it.principal, "note": it.note }));
-    json!({
-        "id": incident.id,
-        "state": state_name(incident),
-        "severity": incident.severity,
-        "alert": incident.alert,
-        "problem": incident.problem,
-        "title": incident.title,
-        "subject": incident.subject,
-        "message": incident.message,
-        "next_step": incident.next_step,
-        "runbook": incident.runbook,
-        "runbook_url": incident.runbook_url,
-        "region": incident.region,
-        "tier": incident.tier,
-        "address": incident.address,
-        "labels": incident.labels,
-        "reported_labels": incident.reported_labels,
-        "last_seen": time(incident.last_seen),
-        "opened_at": time(incident.opened_at),
-        "acknowledgement": acknowledgement,
-        "resolved_at": time(incident.resolved_at),
-        "merged": incident.merged,
-    })
+    let acknowledgement = acknowledgement.map(|it| AcknowledgementJson {
+        time: time(it.time),
+        principal: &it.principal,
+        note: &it.note,
+    });
+    IncidentJson {
+        id: incident.id,
+        state: state_name(incident),
+        severity: &incident.severity,
+        alert: &incident.alert,
+        problem: &incident.problem,
+        title: &incident.title,
+        subject: &incident.subject,
+        message: &incident.message,
+        next_step: &incident.next_step,
+        runbook: &incident.runbook,
+        runbook_url: &incident.runbook_url,
+        region: &incident.region,
+        tier: &incident.tier,
+        address: &incident.address,
+        labels: &incident.labels,
+        reported_labels: &incident.reported_labels,
+        last_seen: time(incident.last_seen),
+        opened_at: time(incident.opened_at),
+        acknowledgement,
+        resolved_at: time(incident.resolved_at),
+        merged: incident.merged,
+    }
 }

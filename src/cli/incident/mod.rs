@@ -15,7 +15,7 @@ use muster_proto::v1::{
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
 use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
 use muster_views::fleet::is_about_cluster;
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use self::format::{description_json, format_description, format_list, list_json};
@@ -146,6 +146,11 @@ pub(crate) struct Acknowledge {
     remote: Remote,
 }
 
+#[derive(Serialize)]
+struct AcknowledgedJson<'a> {
+    acknowledged: &'a [u64],
+}
+
 impl Acknowledge {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let references = BTreeSet::from_iter(self.ids);
@@ -179,7 +184,7 @@ impl Acknowledge {
                 [id] => format!("acknowledged incident {id}\n"),
                 ids => format!("acknowledged {} incidents\n", ids.len()),
             },
-            || json!({ "acknowledged": ids }),
+            || AcknowledgedJson { acknowledged: &ids },
         )
     }
 }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use muster_base::net::address::Address;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
-use serde_json::json;
+use serde::Serialize;
 
 use super::create_context::{self, ImportKube};
 use super::logins::Logins;
@@ -219,10 +219,20 @@ fn delete(file: &mut ConfigFile, name: &str) -> Result<String, Failure> {
     Ok(format!("Deleted the context {name}."))
 }
 
+#[derive(Serialize)]
+struct MetricsJson {
+    metrics: bool,
+}
+
+#[derive(Serialize)]
+struct NameJson<'a> {
+    name: &'a str,
+}
+
 fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(), Failure> {
     let print_name = |which, shown: Shown| {
         let name = file.select(which, environment)?.name;
-        shown.print(&format!("{name}\n"), &json!({ "name": name }))
+        shown.print(&format!("{name}\n"), &NameJson { name: &name })
     };
     match get {
         Get::ActiveContext(args) => print_name(ContextKind::Active, args.shown),
@@ -233,7 +243,7 @@ fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(),
         }
         Get::Metrics(args) => args
             .shown
-            .print(&format!("{}\n", file.metrics()), &json!({ "metrics": file.metrics() })),
+            .print(&format!("{}\n", file.metrics()), &MetricsJson { metrics: file.metrics() }),
     }
 }
 
@@ -252,20 +262,31 @@ async fn print_contexts(invocation: &Invocation) -> Result<(), Failure> {
     output::data(&format_contexts(&file, active.as_deref(), enterprise.as_deref()))
 }
 
+#[derive(Serialize)]
+struct ContextsJson {
+    contexts: Vec<ContextJson>,
+}
+
+#[derive(Serialize)]
+struct ContextJson {
+    address: Option<String>,
+    active: bool,
+    enterprise: bool,
+    name: String,
+}
+
 /// The list shows no token, and needs no request.
 fn print_contexts_as_json(environment: &Environment) -> Result<(), Failure> {
     let file = ConfigFile::load(environment)?;
     let is_selected =
         |which, name: &str| file.select(which, environment).is_ok_and(|it| it.name == name);
-    let contexts = file.context_names().into_iter().map(|name| {
-        json!({
-            "name": name,
-            "address": file.context(&name).map(|context| context.pachd_address),
-            "active": is_selected(ContextKind::Active, &name),
-            "enterprise": is_selected(ContextKind::Enterprise, &name),
-        })
+    let contexts = file.context_names().into_iter().map(|name| ContextJson {
+        address: file.context(&name).map(|context| context.pachd_address),
+        active: is_selected(ContextKind::Active, &name),
+        enterprise: is_selected(ContextKind::Enterprise, &name),
+        name,
     });
-    output::data(&format!("{:#}\n", json!({ "contexts": contexts.collect::<Vec<_>>() })))
+    output::data(&output::json_text(ContextsJson { contexts: contexts.collect() }))
 }
 
 /// The certificates of a PEM file, as a context stores them.

@@ -10,7 +10,7 @@ use muster_pachyderm::license_v2::{
     AddClusterRequest, DeleteClusterRequest, ListUserClustersRequest, UserClusterInfo,
 };
 use muster_proto::v1::DescribeRequest;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Status;
 
 use super::contexts::IgnoredArgs;
@@ -139,11 +139,17 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
     }
 }
 
+#[derive(Serialize)]
+struct StateJson {
+    state: &'static str,
+    expires: Option<String>,
+}
+
 async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
     let response = server.call(server.enterprise().get_state(GetStateRequest {})).await;
     let license = response.map_err(|status| raw(&status))?;
     let expires = license.info.and_then(|info| info.expires).map(|time| time.to_string());
-    let json = json!({ "state": license.state().as_str_name(), "expires": expires });
+    let json = StateJson { state: license.state().as_str_name(), expires };
     shown.print(&format_state(&license), &json)
 }
 
@@ -159,11 +165,18 @@ async fn sync_contexts(server: &Server, invocation: &Invocation) -> Result<(), F
     Ok(())
 }
 
+#[derive(Serialize)]
+struct PauseStatusJson {
+    status: &'static str,
+}
+
 async fn print_pause_status(server: &Server, shown: Shown) -> Result<(), Failure> {
     let response = server.call(server.enterprise().pause_status(PauseStatusRequest {})).await;
     let response = response.map_err(|status| raw(&status).context("could not get pause status"))?;
-    shown
-        .print(pause_text(response.status()), &json!({ "status": response.status().as_str_name() }))
+    shown.print(
+        pause_text(response.status()),
+        &PauseStatusJson { status: response.status().as_str_name() },
+    )
 }
 
 impl Register {

@@ -15,7 +15,7 @@ use muster_pachyderm::license_v2::{
 };
 use muster_proto::v1::GetLicenseDeliveryRequest;
 use muster_text::TextError;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::delete_cluster::DeleteCluster;
 use crate::arguments::confirm::ask_or_warn;
@@ -113,6 +113,11 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
     }
 }
 
+#[derive(Serialize)]
+struct ClustersJson<'a> {
+    clusters: Vec<ClusterJson<'a>>,
+}
+
 /// Sends one request and prints the response.
 async fn send(command: License, server: &Server) -> Result<(), Failure> {
     let mut license = server.license();
@@ -130,13 +135,13 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
         License::ListClusters(style) => {
             let response = server.call(license.list_clusters(ListClustersRequest {})).await;
             let clusters = response.map_err(|status| failure_without_code(&status))?.clusters;
-            let listed: Vec<Value> = clusters.iter().map(cluster_json).collect();
+            let listed = clusters.iter().map(cluster_json).collect();
             let row = |it: &ClusterStatus| format!("{}  {}  {}", it.id, it.address, it.version);
             style.print(Listing {
                 names: clusters.iter().map(|cluster| cluster.id.clone()).collect(),
                 text: format_clusters(&clusters),
                 rows: output::lines(clusters.iter().map(row)),
-                json: json!({ "clusters": listed }),
+                json: output::to_json(ClustersJson { clusters: listed }),
             })
         }
         License::DeleteAll => {
@@ -164,15 +169,22 @@ async fn update_cluster(server: &Server, update: UpdateCluster) -> Result<(), Fa
     Ok(())
 }
 
+#[derive(Serialize)]
+struct StateJson<'a> {
+    state: &'static str,
+    expires: Option<String>,
+    activation_code: &'a str,
+}
+
 async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
     let request = GetActivationCodeRequest {};
     let response = server.call(server.license().get_activation_code(request)).await;
     let license = response.map_err(|status| raw(&status))?;
-    let json = json!({
-        "state": license.state().as_str_name(),
-        "expires": license.info.and_then(|info| info.expires).map(|time| time.to_string()),
-        "activation_code": license.activation_code,
-    });
+    let json = StateJson {
+        state: license.state().as_str_name(),
+        expires: license.info.and_then(|info| info.expires).map(|time| time.to_string()),
+        activation_code: &license.activation_code,
+    };
     shown.print(&format_state(&license), &json)
 }
 
@@ -285,14 +297,23 @@ fn read_code(stream: impl BufRead) -> Result<String, TextError> {
     }
 }
 
-fn cluster_json(cluster: &ClusterStatus) -> Value {
-    json!({
-        "id": cluster.id,
-        "address": cluster.address,
-        "version": cluster.version,
-        "auth_enabled": cluster.auth_enabled,
-        "last_heartbeat": cluster.last_heartbeat.map(|time| time.to_string()),
-    })
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    id: &'a str,
+    address: &'a str,
+    version: &'a str,
+    auth_enabled: bool,
+    last_heartbeat: Option<String>,
+}
+
+fn cluster_json(cluster: &ClusterStatus) -> ClusterJson<'_> {
+    ClusterJson {
+        id: &cluster.id,
+        address: &cluster.address,
+        version: &cluster.version,
+        auth_enabled: cluster.auth_enabled,
+        last_heartbeat: cluster.last_heartbeat.map(|time| time.to_string()),
+    }
 }
 
 fn format_clusters(clusters: &[ClusterStatus]) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use muster_pachyderm::versionpb_v2::Version;
 use muster_text::go_duration;
-use serde_json::json;
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::raw::{Raw, number, text};
@@ -79,16 +79,23 @@ pub(crate) async fn run(command: Show, mut invocation: Invocation) -> Result<(),
     Ok(())
 }
 
+#[derive(Serialize)]
+struct VersionsJson {
+    muster: &'static str,
+    pachctl: String,
+    pachd: Option<String>,
+}
+
 async fn print_json(command: &Show, invocation: &Invocation) -> Result<(), Failure> {
     let client = compatible_version();
     let server =
         if command.client_only { None } else { Some(server_version(command, invocation).await?) };
-    let versions = json!({
-        "muster": env!("CARGO_PKG_VERSION"),
-        "pachctl": version_text(&client),
-        "pachd": server.as_ref().map(version_text),
-    });
-    output::data(&format!("{versions:#}\n"))?;
+    let versions = VersionsJson {
+        muster: env!("CARGO_PKG_VERSION"),
+        pachctl: version_text(&client),
+        pachd: server.as_ref().map(version_text),
+    };
+    output::data(&output::json_text(versions))?;
 
     if command.compare && server.is_some_and(|server| server != client) {
         return Err(Failure::pachctl(VERSIONS_DIFFER));

@@ -7,9 +7,11 @@ use muster_views::management::{
 };
 use muster_views::urgency;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
+use crate::cluster::effects::EffectJson;
 use crate::cluster::json::time_json;
+use crate::cluster::sample::SampleJson;
 use crate::cluster::{effects, sample};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
@@ -173,48 +175,90 @@ pub(crate) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String
     properties(&lines)
 }
 
-pub(crate) fn policy_json(policy: &AccessPolicy) -> Value {
-    json!({
-        "name": policy.name,
-        "selector": policy.selector,
-        "principals": policy.principals,
-        "roles": policy.roles,
-        "project": policy.project,
-        "description": policy.description,
-        "take_over": policy.take_over,
-        "end": time_json(policy.end.as_ref()),
-    })
+#[derive(Serialize)]
+pub(crate) struct PolicyJson<'a> {
+    name: &'a str,
+    selector: &'a str,
+    principals: &'a [String],
+    roles: &'a [String],
+    project: &'a str,
+    description: &'a str,
+    take_over: bool,
+    end: Option<String>,
 }
 
-pub(crate) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> Value {
-    json!({
-        "previous": plan.previous.as_ref().map(policy_json),
-        "current": plan.current.as_ref().map(policy_json),
-        "changed": plan.changed,
-        "added": sample::json(plan.added.as_ref()),
-        "updated": sample::json(plan.updated.as_ref()),
-        "removed": sample::json(plan.removed.as_ref()),
-        "old_agents": sample::json(plan.old_agents.as_ref()),
-        "dry_run": dry_run,
-        "effects": plan.effects.as_ref().map(effects::json),
-    })
+pub(crate) fn policy_json(policy: &AccessPolicy) -> PolicyJson<'_> {
+    PolicyJson {
+        name: &policy.name,
+        selector: &policy.selector,
+        principals: &policy.principals,
+        roles: &policy.roles,
+        project: &policy.project,
+        description: &policy.description,
+        take_over: policy.take_over,
+        end: time_json(policy.end.as_ref()),
+    }
 }
 
-pub(crate) fn status_json(status: &PolicyStatus) -> Value {
-    json!({
-        "policy": status.policy.as_ref().map(policy_json),
-        "updated_by": status.updated_by,
-        "updated_at": time_json(status.updated_at.as_ref()),
-        "clusters": sample::json(status.clusters.as_ref()),
-        "pending": sample::json(status.pending.as_ref()),
-        "drifted": sample::json(status.drifted.as_ref()),
-        "warnings": status.warnings,
-    })
+#[derive(Serialize)]
+pub(crate) struct PlanJson<'a> {
+    previous: Option<PolicyJson<'a>>,
+    current: Option<PolicyJson<'a>>,
+    changed: bool,
+    added: SampleJson,
+    updated: SampleJson,
+    removed: SampleJson,
+    old_agents: SampleJson,
+    dry_run: bool,
+    effects: Option<Vec<EffectJson<'a>>>,
 }
 
-pub(crate) fn list_json(response: &ListPoliciesResponse) -> Value {
-    json!({
-        "policies": response.policies.iter().map(status_json).collect::<Vec<_>>(),
-        "newer_state": sample::json(response.newer_state.as_ref()),
-    })
+pub(crate) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> PlanJson<'_> {
+    PlanJson {
+        previous: plan.previous.as_ref().map(policy_json),
+        current: plan.current.as_ref().map(policy_json),
+        changed: plan.changed,
+        added: sample::json(plan.added.as_ref()),
+        updated: sample::json(plan.updated.as_ref()),
+        removed: sample::json(plan.removed.as_ref()),
+        old_agents: sample::json(plan.old_agents.as_ref()),
+        dry_run,
+        effects: plan.effects.as_ref().map(effects::json),
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct StatusJson<'a> {
+    policy: Option<PolicyJson<'a>>,
+    updated_by: &'a str,
+    updated_at: Option<String>,
+    clusters: SampleJson,
+    pending: SampleJson,
+    drifted: SampleJson,
+    warnings: &'a [String],
+}
+
+pub(crate) fn status_json(status: &PolicyStatus) -> StatusJson<'_> {
+    StatusJson {
+        policy: status.policy.as_ref().map(policy_json),
+        updated_by: &status.updated_by,
+        updated_at: time_json(status.updated_at.as_ref()),
+        clusters: sample::json(status.clusters.as_ref()),
+        pending: sample::json(status.pending.as_ref()),
+        drifted: sample::json(status.drifted.as_ref()),
+        warnings: &status.warnings,
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct PoliciesJson<'a> {
+    policies: Vec<StatusJson<'a>>,
+    newer_state: SampleJson,
+}
+
+pub(crate) fn list_json(response: &ListPoliciesResponse) -> PoliciesJson<'_> {
+    PoliciesJson {
+        policies: response.policies.iter().map(status_json).collect(),
+        newer_state: sample::json(response.newer_state.as_ref()),
+    }
 }

@@ -12,7 +12,7 @@ use muster_proto::v1::{
 };
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::users::principal_of;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Code;
 
 use self::format::{
@@ -27,6 +27,8 @@ use crate::arguments::name::Name;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
+use crate::cluster::effects::EffectJson;
+use crate::cluster::sample::SampleJson;
 use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::{effects, fleet_failure, no_match, sample};
 use crate::output::{self, Failure};
@@ -265,7 +267,7 @@ async fn change(
     }
 
     output::data(&match options.remote.output {
-        Format::Json => format!("{:#}\n", plan_json(&plan, options.dry_run)),
+        Format::Json => output::json_text(plan_json(&plan, options.dry_run)),
         Format::Table if !is_applied => String::new(),
         Format::Table if policy.is_none() => format!("policy {name} is removed\n"),
         Format::Table => {
@@ -344,6 +346,13 @@ async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Eff
     }
 }
 
+#[derive(Serialize)]
+struct ConfirmationJson<'a> {
+    newer_state: SampleJson,
+    dry_run: bool,
+    effects: Vec<EffectJson<'a>>,
+}
+
 async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
     let server = options.remote.connect_for_plan(invocation).await?;
     let (response, effects) = plan_confirmation(&server).await?;
@@ -372,8 +381,8 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
         Format::Json => {
             let dry_run = options.dry_run;
             let effects = effects::json(&effects);
-            let value = json!({ "newer_state": clusters, "dry_run": dry_run, "effects": effects });
-            format!("{value:#}\n")
+            let value = ConfirmationJson { newer_state: clusters, dry_run, effects };
+            output::json_text(value)
         }
         Format::Table if options.dry_run => String::new(),
         Format::Table => "the policies are confirmed\n".to_owned(),

@@ -9,7 +9,7 @@ use muster_proto::v1::{
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::format_duration;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::arguments::listing::table_rows;
 use crate::format::changes::Settings;
@@ -173,53 +173,96 @@ fn kind_name(kind: NotificationReceiverKind) -> &'static str {
     }
 }
 
-pub(super) fn receivers_json(response: &ListReceiversResponse) -> Value {
+#[derive(Serialize)]
+pub(super) struct ReceiversJson<'a> {
+    receivers: Vec<ReceiverJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ReceiverJson<'a> {
+    kind: &'static str,
+    repeat_seconds: u64,
+    credentials: &'a [String],
+    next_attempt: Option<String>,
+    matched_clusters: Option<u64>,
+    warnings: &'a [String],
+    disabled: bool,
+    queue: u64,
+    failed: Vec<FailedJson<'a>>,
+    attempts: Vec<AttemptJson<'a>>,
+    name: String,
+    urls: Vec<String>,
+    min_severity: String,
+    regions: Vec<String>,
+    selector: String,
+    email_from: String,
+    email_to: Vec<String>,
+}
+
+pub(super) fn receivers_json(response: &ListReceiversResponse) -> ReceiversJson<'_> {
     let receivers = response.receivers.iter().map(|status| {
         let receiver = status.receiver.clone().unwrap_or_default();
-        json!({
-            "name": receiver.name,
-            "kind": kind_name(receiver.kind()),
-            "urls": receiver.urls,
-            "min_severity": receiver.min_severity,
-            "regions": receiver.regions,
-            "selector": receiver.selector,
-            "repeat_seconds": repeat(&receiver).unwrap_or_default().as_secs(),
-            "email_from": receiver.email_from,
-            "email_to": receiver.email_to,
-            "credentials": status.credentials,
-            "next_attempt": time_json(status.next_attempt.as_ref()),
-            "matched_clusters": status.clusters,
-            "warnings": status.warnings,
-            "disabled": status.disabled,
-            "queue": status.queue,
-            "failed": status.failed.iter().map(failed_json).collect::<Vec<_>>(),
-            "attempts": attempts_json(&status.attempts),
-        })
+        ReceiverJson {
+            kind: kind_name(receiver.kind()),
+            repeat_seconds: repeat(&receiver).unwrap_or_default().as_secs(),
+            credentials: &status.credentials,
+            next_attempt: time_json(status.next_attempt.as_ref()),
+            matched_clusters: status.clusters,
+            warnings: &status.warnings,
+            disabled: status.disabled,
+            queue: status.queue,
+            failed: status.failed.iter().map(failed_json).collect(),
+            attempts: attempts_json(&status.attempts),
+            name: receiver.name,
+            urls: receiver.urls,
+            min_severity: receiver.min_severity,
+            regions: receiver.regions,
+            selector: receiver.selector,
+            email_from: receiver.email_from,
+            email_to: receiver.email_to,
+        }
     });
-    json!({ "receivers": receivers.collect::<Vec<_>>() })
+    ReceiversJson { receivers: receivers.collect() }
 }
 
-fn failed_json(failed: &FailedNotification) -> Value {
+#[derive(Serialize)]
+struct FailedJson<'a> {
+    attempts: u32,
+    next_attempt: Option<String>,
+    error: &'a str,
+    event: String,
+    r#type: String,
+    subject: String,
+    message: String,
+}
+
+fn failed_json(failed: &FailedNotification) -> FailedJson<'_> {
     let event = failed.event.clone().unwrap_or_default();
-    json!({
-        "event": event.id,
-        "type": event.r#type,
-        "subject": event.subject,
-        "message": event.message,
-        "attempts": failed.attempts,
-        "next_attempt": time_json(failed.next_attempt.as_ref()),
-        "error": failed.error,
-    })
+    FailedJson {
+        attempts: failed.attempts,
+        next_attempt: time_json(failed.next_attempt.as_ref()),
+        error: &failed.error,
+        event: event.id,
+        r#type: event.r#type,
+        subject: event.subject,
+        message: event.message,
+    }
 }
 
-pub(super) fn attempts_json(attempts: &[DeliveryAttempt]) -> Value {
-    let attempts = attempts.iter().map(|attempt| {
-        json!({
-            "url": attempt.url,
-            "time": time_json(attempt.time.as_ref()),
-            "ok": attempt.error.is_empty(),
-            "error": attempt.error,
-        })
+#[derive(Serialize)]
+pub(super) struct AttemptJson<'a> {
+    url: &'a str,
+    time: Option<String>,
+    ok: bool,
+    error: &'a str,
+}
+
+pub(super) fn attempts_json(attempts: &[DeliveryAttempt]) -> Vec<AttemptJson<'_>> {
+    let attempts = attempts.iter().map(|attempt| AttemptJson {
+        url: &attempt.url,
+        time: time_json(attempt.time.as_ref()),
+        ok: attempt.error.is_empty(),
+        error: &attempt.error,
     });
     attempts.collect()
 }
@@ -245,6 +288,7 @@ mod tests {
     use muster_proto::v1::FleetEvent;
 
     use super::*;
+    use crate::output;
 
     #[test]
     fn failed_deliveries_follow_the_receivers() {
@@ -307,7 +351,10 @@ mod tests {
             NAME  EVENT                       ATTEMPTS  NEXT    ERROR            MESSAGE
             ops   01ARYZ6S410000000000000001  2         in 30s  HTTP status 500  cluster a LOST: three heartbeats are missing
         "#]].assert_eq(&receivers_text(&response));
-        assert_eq!(receivers_json(&response)["receivers"][1]["failed"][0]["attempts"], 2);
+        assert_eq!(
+            output::to_json(receivers_json(&response))["receivers"][1]["failed"][0]["attempts"],
+            2
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ use muster_proto::v1::{
     TestReceiverRequest,
 };
 use muster_views::urgency;
-use serde_json::json;
+use serde::Serialize;
 
 pub(crate) use self::kinds::{ReceiverKind, Severity};
 use self::review::Review;
@@ -111,7 +111,7 @@ fn unknown(name: &str, found: &ListReceiversResponse) -> Failure {
 
 async fn list(options: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
     let mut found = fetch(&options.connect(invocation).await?).await?;
-    let json = format::receivers_json(&found);
+    let json = output::to_json(format::receivers_json(&found));
     let names = names(&found).cloned().collect();
     found.receivers.sort_by_key(urgency::of_receiver);
     options.print(Listing {
@@ -120,6 +120,11 @@ async fn list(options: &ListOptions, invocation: &Invocation) -> Result<(), Fail
         rows: format::receiver_rows(&found),
         json,
     })
+}
+
+#[derive(Serialize)]
+struct RemovedJson<'a> {
+    name: &'a str,
 }
 
 impl Delete {
@@ -149,9 +154,14 @@ impl Delete {
 
         self.options.remote.output.print(
             || format!("receiver {} is removed\n", self.name.get()),
-            || json!({ "name": self.name.get() }),
+            || RemovedJson { name: self.name.get() },
         )
     }
+}
+
+#[derive(Serialize)]
+struct RetriedJson {
+    deliveries: u64,
 }
 
 impl Named {
@@ -206,7 +216,7 @@ impl Named {
                     self.name.get()
                 )
             },
-            || json!({ "deliveries": deliveries }),
+            || RetriedJson { deliveries },
         )
     }
 }

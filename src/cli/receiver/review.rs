@@ -2,13 +2,13 @@
 //! the arguments name the receiver and its clusters.
 
 use muster_proto::v1::plan_step::Request as Step;
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use crate::arguments::confirm::{ConfirmOptions, is_interactive};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::cluster::effects;
+use crate::cluster::effects::{self, EffectJson};
 use crate::output::{self, Failure};
 
 pub(super) struct Review<'a> {
@@ -18,6 +18,13 @@ pub(super) struct Review<'a> {
     pub(super) step: Step,
     /// What happens even if no cluster is affected.
     pub(super) note: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct ReviewJson<'a> {
+    name: &'a str,
+    dry_run: bool,
+    effects: Vec<EffectJson<'a>>,
 }
 
 impl Review<'_> {
@@ -57,7 +64,7 @@ impl Review<'_> {
         if let Some(refused) = plan.failures.pop() {
             return Err(failure(Status::new(refused.code.into(), refused.message)));
         }
-        let value = json!({"name": self.name, "dry_run": true, "effects": effects::json(&effects)});
+        let value = ReviewJson { name: self.name, dry_run: true, effects: effects::json(&effects) };
         options.remote.output.print(|| format!("would {action}\n{lines}"), || value)?;
         Ok(false)
     }

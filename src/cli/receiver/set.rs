@@ -7,7 +7,7 @@ use muster_proto::v1::{
 };
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::shell::quote;
-use serde_json::json;
+use serde::Serialize;
 
 use super::destination::{Destination, DestinationArgs};
 use super::review::Review;
@@ -290,12 +290,18 @@ async fn send(
     print_added(&name, &secret, options.remote.output)
 }
 
+#[derive(Serialize)]
+struct AddedJson<'a> {
+    name: &'a str,
+    secret: Option<&'a str>,
+}
+
 /// `secret` is empty if the server has returned none.
 fn print_added(name: &str, secret: &str, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => {
             let secret = (!secret.is_empty()).then_some(secret);
-            output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
+            output::secret(&output::json_text(AddedJson { name, secret }))
         }
         Format::Table if secret.is_empty() => output::data(&format!(
             "receiver {name} is set: test it with muster receiver test {name}\n"

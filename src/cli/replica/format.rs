@@ -1,12 +1,14 @@
 //! Formats the status of a group as tables and as JSON.
 
+use std::collections::BTreeMap;
+
 use muster_proto::v1::{Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role};
 use muster_text::format_duration;
 use muster_views::urgency;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::health::{health_of, level_name, survives_json, survives_text};
-use super::regions;
+use super::health::{SurvivesJson, health_of, level_name, survives_json, survives_text};
+use super::regions::{self, PreferenceJson, TimeoutsJson};
 use crate::format::go_format;
 use crate::format::table::{or_dash, properties, table};
 
@@ -154,76 +156,153 @@ fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
     text
 }
 
-pub(super) fn group_json(group: &GroupStatus) -> Value {
+#[derive(Serialize)]
+pub(super) struct GroupJson<'a> {
+    group: &'a str,
+    health: &'static str,
+    voters: u32,
+    quorum: u32,
+    can_lose: u32,
+    change: &'a str,
+    change_id: u64,
+    change_half_done: bool,
+    removed: u64,
+    target_voters: u32,
+    dead_after_seconds: u64,
+    survives: SurvivesJson,
+    leader_preference: Option<PreferenceJson<'a>>,
+    timeouts: TimeoutsJson,
+    replicas: Vec<ReplicaJson<'a>>,
+    problems: Vec<String>,
+    notices: Vec<String>,
+    leader: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ReplicaJson<'a> {
+    id: &'a str,
+    name: &'a str,
+    role: String,
+    state: String,
+    voter: bool,
+    region: &'a str,
+    zone: &'a str,
+    observer_only: bool,
+    peer_address: &'a str,
+    matched_index: Option<u64>,
+    last_contact_ms: Option<u64>,
+    silence: &'a str,
+    does_not_vote_yet: Option<&'a str>,
+    status: Option<StatusJson<'a>>,
+}
+
+pub(super) fn group_json(group: &GroupStatus) -> GroupJson<'_> {
     let health = health_of(group);
     let replicas = group.replicas.iter().map(|report| {
         let seen = leader_view(group, &health, &report.id).map(|(_, member)| member);
-        json!({
-            "id": report.id,
-            "name": report.name,
-            "role": role_of(report),
-            "state": state_of(report).to_lowercase(),
-            "voter": report.voter,
-            "region": report.region,
-            "zone": report.zone,
-            "observer_only": report.observer_only,
-            "peer_address": report.peer_address,
-            "matched_index": seen.and_then(|member| member.matched_index),
-            "last_contact_ms": seen.and_then(|member| member.last_contact_ms),
-            "silence": report.silence,
-            "does_not_vote_yet": promotion_blocker(group, &health, report),
-            "status": report.status.as_ref().map(status_json),
-        })
+        ReplicaJson {
+            id: &report.id,
+            name: &report.name,
+            role: role_of(report),
+            state: state_of(report).to_lowercase(),
+            voter: report.voter,
+            region: &report.region,
+            zone: &report.zone,
+            observer_only: report.observer_only,
+            peer_address: &report.peer_address,
+            matched_index: seen.and_then(|member| member.matched_index),
+            last_contact_ms: seen.and_then(|member| member.last_contact_ms),
+            silence: &report.silence,
+            does_not_vote_yet: promotion_blocker(group, &health, report),
+            status: report.status.as_ref().map(status_json),
+        }
     });
-    json!({
-        "group": group.group,
-        "health": level_name(&health),
-        "problems": health.problems,
-        "notices": health.notices,
-        "leader": health.leader,
-        "voters": health.voters,
-        "quorum": health.quorum,
-        "can_lose": health.tolerated_failures(),
-        "change": group.change,
-        "change_id": group.change_id,
-        "change_half_done": group.change_half_done,
-        "removed": group.removed,
-        "target_voters": group.target_voters,
-        "dead_after_seconds": group.dead_after_seconds,
-        "survives": survives_json(&health),
-        "leader_preference": group.leader_preference.as_ref().map(regions::preference_json),
-        "timeouts": regions::timeouts_json(group),
-        "replicas": replicas.collect::<Vec<_>>(),
-    })
+    let replicas = replicas.collect();
+    GroupJson {
+        group: &group.group,
+        health: level_name(&health),
+        voters: health.voters,
+        quorum: health.quorum,
+        can_lose: health.tolerated_failures(),
+        change: &group.change,
+        change_id: group.change_id,
+        change_half_done: group.change_half_done,
+        removed: group.removed,
+        target_voters: group.target_voters,
+        dead_after_seconds: group.dead_after_seconds,
+        survives: survives_json(&health),
+        leader_preference: group.leader_preference.as_ref().map(regions::preference_json),
+        timeouts: regions::timeouts_json(group),
+        replicas,
+        problems: health.problems,
+        notices: health.notices,
+        leader: health.leader,
+    }
 }
 
-fn status_json(status: &ReplicaStatus) -> Value {
+#[derive(Serialize)]
+struct DigestJson<'a> {
+    index: u64,
+    sha256: &'a str,
+}
+
+#[derive(Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of the output")]
+struct StatusJson<'a> {
+    role: String,
+    leader: &'a str,
+    leader_seen_ms: Option<u64>,
+    term: u64,
+    last_index: u64,
+    commit_index: u64,
+    applied_index: u64,
+    applied_time: Option<String>,
+    log_bytes: u64,
+    disk: &'static str,
+    license_closed: bool,
+    version: &'a str,
+    draining: bool,
+    quarantined: bool,
+    ready: bool,
+    problems: &'a [String],
+    notices: &'a [String],
+    state_digest: Option<DigestJson<'a>>,
+    feature_level: u32,
+    round_trips_us: BTreeMap<&'a str, u64>,
+}
+
+fn status_json(status: &ReplicaStatus) -> StatusJson<'_> {
     let round_trips = status.members.iter();
-    let round_trips =
-        round_trips.filter_map(|it| Some((it.name.clone(), it.round_trip_us?.into())));
-    json!({
-        "role": role_text(status.role()),
-        "leader": status.leader,
-        "leader_seen_ms": status.leader_seen_ms,
-        "term": status.term,
-        "last_index": status.last_index,
-        "commit_index": status.commit_index,
-        "applied_index": status.applied_index,
-        "applied_time": status.applied_time.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time))),
-        "log_bytes": status.log_bytes,
+    let round_trips = round_trips.filter_map(|it| Some((it.name.as_str(), it.round_trip_us?)));
+    StatusJson {
+        role: role_text(status.role()),
+        leader: &status.leader,
+        leader_seen_ms: status.leader_seen_ms,
+        term: status.term,
+        last_index: status.last_index,
+        commit_index: status.commit_index,
+        applied_index: status.applied_index,
+        applied_time: status
+            .applied_time
+            .as_ref()
+            .map(|time| go_format::rfc3339_or_nil(Some(time))),
+        log_bytes: status.log_bytes,
         // Scripts know the released value.
-        "disk": if status.disk() == Disk::Sound { "sound" } else { disk_text(status) },
-        "license_closed": status.license_closed,
-        "version": status.version,
-        "draining": status.draining,
-        "quarantined": status.quarantined,
-        "ready": !status.unready,
-        "problems": status.problems,
-        "notices": status.notices,
-        "state_digest": status.state_digest.as_ref().map(|digest| json!({"index": digest.index, "sha256": digest.sha256})),
-        "feature_level": status.feature_level,
-        "round_trips_us": round_trips.collect::<serde_json::Map<String, Value>>(),
-    })
+        disk: if status.disk() == Disk::Sound { "sound" } else { disk_text(status) },
+        license_closed: status.license_closed,
+        version: &status.version,
+        draining: status.draining,
+        quarantined: status.quarantined,
+        ready: !status.unready,
+        problems: &status.problems,
+        notices: &status.notices,
+        state_digest: status
+            .state_digest
+            .as_ref()
+            .map(|digest| DigestJson { index: digest.index, sha256: &digest.sha256 }),
+        feature_level: status.feature_level,
+        round_trips_us: round_trips.collect(),
+    }
 }
 
 pub(super) fn group_properties(group: &GroupStatus) -> String {
@@ -310,9 +389,11 @@ pub(super) fn name_of(group: &GroupStatus, id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
+    use serde_json::Value;
 
     use super::super::health::tests::{group, report};
     use super::*;
+    use crate::output;
 
     fn three() -> GroupStatus {
         let mut leader = report("a", Some("a"));
@@ -426,7 +507,7 @@ mod tests {
               d does not vote yet: its disk is low on free space: free some space
         "#]]
         .assert_eq(&group_properties(&three()));
-        let value = group_json(&three());
+        let value = output::to_json(group_json(&three()));
         assert_eq!(value["health"], "degraded");
         assert_eq!(value["replicas"][0]["status"]["disk"], "sound");
         assert_eq!(value["replicas"][2]["state"], "silent");

@@ -3,7 +3,7 @@
 use muster_proto::v1::{FailureDomain, GroupHealth, GroupStatus, HealthLevel};
 use muster_text::escape::escape;
 use muster_views::group_health;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::output::{Exit, Failure};
 
@@ -56,14 +56,29 @@ pub(crate) fn survives_text(health: &GroupHealth) -> String {
     std::iter::once(replicas).chain(domains).collect::<Vec<_>>().join("; ")
 }
 
-pub(crate) fn survives_json(health: &GroupHealth) -> Value {
-    let domain = |it: &FailureDomain| {
-        json!({
-            "kind": it.kind, "name": escape(&it.name), "voters": it.voters, "survives": it.survivable,
-        })
+#[derive(Serialize)]
+pub(crate) struct SurvivesJson {
+    replicas: u32,
+    domains: Vec<DomainJson>,
+}
+
+#[derive(Serialize)]
+struct DomainJson {
+    kind: String,
+    name: String,
+    voters: u32,
+    survives: bool,
+}
+
+pub(crate) fn survives_json(health: &GroupHealth) -> SurvivesJson {
+    let domain = |it: &FailureDomain| DomainJson {
+        kind: it.kind.clone(),
+        name: escape(&it.name).into_owned(),
+        voters: it.voters,
+        survives: it.survivable,
     };
-    let domains: Vec<Value> = health.failure_domains.iter().map(domain).collect();
-    json!({ "replicas": health.tolerated_failures(), "domains": domains })
+    let domains = health.failure_domains.iter().map(domain).collect();
+    SurvivesJson { replicas: health.tolerated_failures(), domains }
 }
 
 #[cfg(test)]
@@ -71,6 +86,7 @@ pub(crate) mod tests {
     use muster_proto::v1::{Disk, ReplicaStatus, Report, Role};
 
     use super::*;
+    use crate::output;
 
     /// A replica that follows `leader` in term 3, or does not respond.
     pub(crate) fn report(name: &str, leader: Option<&str>) -> Report {
@@ -172,9 +188,12 @@ pub(crate) mod tests {
             group.replicas[down].status = None;
             let health = health_of(&group);
             assert_eq!(survives_text(&health), text);
-            assert_eq!(survives_json(&health)["replicas"], u32::from(down == 4));
+            assert_eq!(output::to_json(survives_json(&health))["replicas"], u32::from(down == 4));
         }
-        assert_eq!(survives_json(&health_of(&group))["domains"][0]["survives"], false);
+        assert_eq!(
+            output::to_json(survives_json(&health_of(&group)))["domains"][0]["survives"],
+            false
+        );
     }
 
     #[test]

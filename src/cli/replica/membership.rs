@@ -8,7 +8,7 @@ use muster_proto::v1::{
     MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest, Report,
 };
 use muster_text::go_duration;
-use serde_json::json;
+use serde::Serialize;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -143,6 +143,12 @@ async fn create_join_token(
     response.map_err(|status| request_failure(server, "cannot create a join token at", &status))
 }
 
+#[derive(Serialize)]
+struct TokenJson<'a> {
+    token: &'a str,
+    expires: &'a str,
+}
+
 impl Token {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -156,11 +162,19 @@ impl Token {
                 output::secret(&format!("{}\n", token.token))
             }
             Format::Json => {
-                let value = json!({ "token": token.token, "expires": expires });
-                output::secret(&format!("{value:#}\n"))
+                let value = TokenJson { token: &token.token, expires: &expires };
+                output::secret(&output::json_text(value))
             }
         }
     }
+}
+
+#[derive(Serialize)]
+struct JoinJson<'a> {
+    name: &'a str,
+    token: &'a str,
+    expires: &'a str,
+    start: &'a str,
 }
 
 impl Add {
@@ -185,10 +199,13 @@ impl Add {
                 token.token
             ),
             Format::Json => {
-                let value = json!({
-                    "name": self.name, "token": token.token, "expires": expires, "start": command,
-                });
-                format!("{value:#}\n")
+                let value = JoinJson {
+                    name: &self.name,
+                    token: &token.token,
+                    expires: &expires,
+                    start: &command,
+                };
+                output::json_text(value)
             }
         })
     }
@@ -341,10 +358,16 @@ fn ids(replicas: &[Report]) -> Vec<String> {
     replicas.iter().map(|it| it.id.clone()).collect()
 }
 
+#[derive(Serialize)]
+struct DoneJson<'a> {
+    done: &'a str,
+    ids: Vec<String>,
+}
+
 pub(super) fn print_result(
     remote: &Remote,
     text: &str,
     replicas: &[Report],
 ) -> Result<(), Failure> {
-    remote.output.print(|| format!("{text}\n"), || json!({ "done": text, "ids": ids(replicas) }))
+    remote.output.print(|| format!("{text}\n"), || DoneJson { done: text, ids: ids(replicas) })
 }

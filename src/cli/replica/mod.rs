@@ -7,7 +7,7 @@ mod regions;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRequest};
-use serde_json::json;
+use serde::Serialize;
 
 use self::health::{health_of, require_healthy};
 use super::output::{Exit, Failure};
@@ -116,6 +116,17 @@ async fn print_group(
         .map_err(|failure| health.problems.into_iter().fold(failure, Failure::cause))
 }
 
+#[derive(Serialize)]
+struct TransferJson<'a> {
+    leader: LeaderJson<'a>,
+}
+
+#[derive(Serialize)]
+struct LeaderJson<'a> {
+    id: &'a str,
+    name: &'a str,
+}
+
 impl TransferLeader {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -134,7 +145,7 @@ impl TransferLeader {
         let name = format::name_of(&before, &leader);
         self.remote.output.print(
             || format!("transferred leadership to {name}\n"),
-            || json!({ "leader": { "id": leader, "name": name } }),
+            || TransferJson { leader: LeaderJson { id: &leader, name: &name } },
         )
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use muster_proto::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
 use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
-use serde_json::json;
+use serde::Serialize;
 use tonic::Status;
 
 use super::fetch_group;
@@ -126,8 +126,14 @@ pub(super) fn preference_text(preference: &LeaderPreference) -> String {
     format!("{}; leadership moves at most once in {interval}", escape(&regions))
 }
 
-pub(super) fn preference_json(preference: &LeaderPreference) -> serde_json::Value {
-    json!({ "regions": preference.regions, "interval_seconds": preference.interval_seconds })
+#[derive(Serialize)]
+pub(super) struct PreferenceJson<'a> {
+    regions: &'a [String],
+    interval_seconds: u64,
+}
+
+pub(super) fn preference_json(preference: &LeaderPreference) -> PreferenceJson<'_> {
+    PreferenceJson { regions: &preference.regions, interval_seconds: preference.interval_seconds }
 }
 
 impl Timeouts {
@@ -175,13 +181,20 @@ pub(super) fn timeouts_text(group: &GroupStatus) -> String {
     format!("election {election_ms}ms, heartbeat {heartbeat_ms}ms ({source})")
 }
 
-pub(super) fn timeouts_json(group: &GroupStatus) -> serde_json::Value {
+#[derive(Serialize)]
+pub(super) struct TimeoutsJson {
+    election_ms: Option<u64>,
+    heartbeat_ms: Option<u64>,
+    fixed: bool,
+}
+
+pub(super) fn timeouts_json(group: &GroupStatus) -> TimeoutsJson {
     let timeouts = timeouts(group);
-    json!({
-        "election_ms": timeouts.map(|it| it.election_ms),
-        "heartbeat_ms": timeouts.map(|it| it.heartbeat_ms),
-        "fixed": group.fixed_timeouts,
-    })
+    TimeoutsJson {
+        election_ms: timeouts.map(|it| it.election_ms),
+        heartbeat_ms: timeouts.map(|it| it.heartbeat_ms),
+        fixed: group.fixed_timeouts,
+    }
 }
 
 pub(super) fn format_round_trip(micros: u64) -> String {

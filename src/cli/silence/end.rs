@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use clap::Args;
 use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SilenceResult};
 use muster_views::silences::{by_author, shown_name};
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::plan::plan_of;
 use super::{check_registered, compat, fetch, is_from_older_server, scripts, unknown_silence};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
+use crate::cluster::effects::EffectJson;
 use crate::cluster::{effects, fleet_failure};
 use crate::output::{self, Exit, Failure};
 
@@ -66,6 +67,16 @@ impl End {
     }
 }
 
+#[derive(Serialize)]
+struct EndedJson<'a> {
+    name: &'a str,
+    clusters: u64,
+    ids: &'a [String],
+    dry_run: bool,
+    recurs: bool,
+    effects: Vec<EffectJson<'a>>,
+}
+
 async fn end_by_name(
     server: &Server,
     request: EndSilenceRequest,
@@ -84,15 +95,13 @@ async fn end_by_name(
     let ended = result.previous.first().cloned().unwrap_or_default();
     options.remote.output.print(
         || texts.into_iter().chain([options.effects_of_dry_run(&plan)]).collect(),
-        || {
-            json!({
-                "name": shown_name(&ended),
-                "clusters": plan.clusters,
-                "ids": plan.ids,
-                "dry_run": options.dry_run,
-                "recurs": recurs,
-                "effects": effects::json(&plan.effects),
-            })
+        || EndedJson {
+            name: shown_name(&ended),
+            clusters: plan.clusters,
+            ids: &plan.ids,
+            dry_run: options.dry_run,
+            recurs,
+            effects: effects::json(&plan.effects),
         },
     )
 }

@@ -9,14 +9,15 @@ use muster_views::fleet::maintenance_text;
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::scripts::{released_entries, released_json};
+use super::scripts::{ReleasedJson, released_entries, released_json};
 use crate::arguments::listing::{Listing, table_rows};
 use crate::cluster::json::time_json;
 use crate::format::changes::Settings;
 use crate::format::relative_time::{in_future, milliseconds_between, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
+use crate::output;
 
 const RUNNING_HEADER: [&str; 7] =
     ["NAME", "CLUSTERS", "START", "END", "REASON", "AUTHOR", "MAINTENANCE"];
@@ -37,9 +38,17 @@ pub(super) struct Silences {
     pub(super) summary: SummaryResponse,
 }
 
+#[derive(Serialize)]
+pub(super) struct SilencesJson {
+    #[serde(flatten)]
+    released: ReleasedJson,
+    silences: Vec<SilenceJson>,
+    clusters: u64,
+}
+
 impl Silences {
     pub(super) fn listing(mut self) -> Listing {
-        let json = self.json();
+        let json = output::to_json(self.json());
         self.entries.sort_by_key(urgency::of_maintenance);
         let entries = released_entries(&self.entries);
 
@@ -54,11 +63,12 @@ impl Silences {
         Listing { names, text, rows: table_rows(&table(RUNNING_HEADER, &rows), rows.len()), json }
     }
 
-    pub(super) fn json(&self) -> Value {
-        let mut fields = released_json(&self.entries);
-        fields.insert("silences".to_owned(), self.entries.iter().map(silence_json).collect());
-        fields.insert("clusters".to_owned(), self.summary.in_maintenance.into());
-        Value::Object(fields)
+    pub(super) fn json(&self) -> SilencesJson {
+        SilencesJson {
+            released: released_json(&self.entries),
+            silences: self.entries.iter().map(silence_json).collect(),
+            clusters: self.summary.in_maintenance,
+        }
     }
 
     /// Times are in the zone of the silence, or else in the `local` one.
@@ -168,27 +178,45 @@ fn duration_ms(silence: &MaintenanceWindow) -> u64 {
     }
 }
 
-pub(super) fn silence_json(silence: &MaintenanceWindow) -> Value {
-    json!({
-        "name": shown_name(silence),
-        "author": silence.author,
-        "selector": silence.selector,
-        "ids": silence.clusters,
-        "running": !silence.waiting,
-        "maintenance": is_maintenance(silence),
-        "start": time_json(silence.start.as_ref()),
-        "end": time_json(silence.end.as_ref()),
-        "reason": silence.reason,
-        "schedule": silence.schedule,
-        "time_zone": time_zone(silence),
-        "duration_ms": silence.start.and(silence.end).map(|_| duration_ms(silence)),
-        "next_start": silence.next_start.map(|_| &silence.next_start_local),
-    })
+#[derive(Serialize)]
+pub(super) struct SilenceJson {
+    name: String,
+    author: String,
+    selector: String,
+    ids: Vec<String>,
+    running: bool,
+    maintenance: bool,
+    start: Option<String>,
+    end: Option<String>,
+    reason: String,
+    schedule: String,
+    time_zone: String,
+    duration_ms: Option<u64>,
+    next_start: Option<String>,
+}
+
+pub(super) fn silence_json(silence: &MaintenanceWindow) -> SilenceJson {
+    SilenceJson {
+        name: shown_name(silence).to_owned(),
+        author: silence.author.clone(),
+        selector: silence.selector.clone(),
+        ids: silence.clusters.clone(),
+        running: !silence.waiting,
+        maintenance: is_maintenance(silence),
+        start: time_json(silence.start.as_ref()),
+        end: time_json(silence.end.as_ref()),
+        reason: silence.reason.clone(),
+        schedule: silence.schedule.clone(),
+        time_zone: time_zone(silence).to_owned(),
+        duration_ms: silence.start.and(silence.end).map(|_| duration_ms(silence)),
+        next_start: silence.next_start.map(|_| silence.next_start_local.clone()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
+    use serde_json::Value;
 
     use super::*;
     use crate::cluster::json::tests::{NOW, ago};
@@ -239,7 +267,7 @@ mod tests {
             nightly  region=eu  2021-05-22T02:00:00+02:00 (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release  -       yes
         "#]]
         .assert_eq(&tables(&entries, &summary));
-        let json = Silences { entries, summary }.json();
+        let json = output::to_json(Silences { entries, summary }.json());
         assert_eq!(json["maintenance"][0]["next_start"], Value::Null);
         assert_eq!(json["maintenance"][1]["next_start"], "2021-05-22T02:00:00+02:00");
         assert_eq!(json["single_clusters"][0]["id"], "lab");

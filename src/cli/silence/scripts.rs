@@ -6,14 +6,14 @@ use muster_proto::v1::{ClusterFilter, MaintenanceWindow, SetSilenceRequest, Sile
 use muster_views::shell::quote;
 use muster_views::silences::message::{from_message, log_time};
 use muster_views::silences::{is_maintenance, remaining_warning};
-use serde_json::{Map, Value, json};
+use serde::Serialize;
 
 use crate::client::connect::Server;
 use crate::client::remote::Format;
 use crate::cluster::change::ChangeOptions;
 use crate::cluster::json::time_json;
 use crate::output::{self, Exit, Failure};
-use crate::silence::format::silence_json;
+use crate::silence::format::{SilenceJson, silence_json};
 use crate::silence::plan::plan_of;
 use crate::silence::{fetch, matching, unknown_silence};
 
@@ -29,25 +29,53 @@ pub(crate) fn released_entries(silences: &[MaintenanceWindow]) -> Vec<Maintenanc
     silences.iter().filter(|it| !it.immediate).cloned().chain(single).collect()
 }
 
-pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> Map<String, Value> {
+#[derive(Serialize)]
+struct MutedJson {
+    id: Option<String>,
+    end: Option<String>,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct SingleClusterJson {
+    id: Option<String>,
+    start: Option<String>,
+    end: Option<String>,
+    name: String,
+    reason: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ReleasedJson {
+    maintenance: Vec<SilenceJson>,
+    single_clusters: Vec<SingleClusterJson>,
+    muted: Vec<MutedJson>,
+}
+
+pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> ReleasedJson {
     let mut planned = Vec::new();
     let mut single_clusters = Vec::new();
     let mut muted = Vec::new();
     for silence in released_entries(silences) {
-        let id = silence.clusters.first();
+        let id = silence.clusters.first().cloned();
         let start = time_json(silence.start.as_ref());
         let end = time_json(silence.end.as_ref());
         if !silence.immediate {
             planned.push(silence_json(&silence));
         } else if is_maintenance(&silence) {
-            single_clusters.push(json!({ "id": id, "name": silence.name, "start": start, "end": end, "reason": silence.reason }));
+            single_clusters.push(SingleClusterJson {
+                id,
+                start,
+                end,
+                name: silence.name,
+                reason: silence.reason,
+            });
         } else {
-            muted.push(json!({ "id": id, "end": end, "reason": silence.reason }));
+            muted.push(MutedJson { id, end, reason: silence.reason });
         }
     }
 
-    let lists = [("maintenance", planned), ("single_clusters", single_clusters), ("muted", muted)];
-    lists.into_iter().map(|(key, list)| (key.to_owned(), Value::Array(list))).collect()
+    ReleasedJson { maintenance: planned, single_clusters, muted }
 }
 
 /// Whether a script needs `--yes`, which it does if one entry has several clusters.

@@ -4,7 +4,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use muster_proto::v1::{ForgetUsersRequest, ListUsersRequest};
 use muster_views::shell::quote;
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::all_accounts;
@@ -58,6 +58,12 @@ pub(crate) async fn warn_of_remaining_tokens(server: &Server, connector: &str) {
     ));
 }
 
+#[derive(Serialize)]
+struct ForgottenJson<'a> {
+    dry_run: bool,
+    users: &'a [String],
+}
+
 impl Forget {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let options = &self.options;
@@ -92,10 +98,10 @@ impl Forget {
         match options.remote.output {
             Format::Table if options.dry_run => Ok(()),
             Format::Table => output::data(&format!("{} user(s) are signed out\n", addresses.len())),
-            Format::Json => output::data(&format!(
-                "{:#}\n",
-                json!({ "dry_run": options.dry_run, "users": addresses })
-            )),
+            Format::Json => output::data(&output::json_text(ForgottenJson {
+                dry_run: options.dry_run,
+                users: &addresses,
+            })),
         }
     }
 

@@ -3,14 +3,14 @@
 use muster_proto::v1::{DescribeUserResponse, UserAccount};
 use muster_views::users::{account_name, account_state, fields, totp_state};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use crate::access::access_json;
+use crate::access::{AccessJson, access_json};
 use crate::cluster::json::time_json;
-use crate::directory::format::removal_json;
+use crate::directory::format::{RemovalJson, removal_json};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
-use crate::user::locks::lock_json;
+use crate::user::locks::{LockJson, lock_json};
 
 pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) -> String {
     if accounts.is_empty() {
@@ -37,25 +37,45 @@ pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) 
     table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS"], &rows)
 }
 
-pub(super) fn account_json(account: &UserAccount) -> Value {
-    json!({
-        "connector": account.connector,
-        "user_id": account.user_id,
-        "address": account.address,
-        "earlier_addresses": account.earlier_addresses,
-        "other_names": account.other_names,
-        "groups": account.groups,
-        "last_login_at": time_json(account.last_login_at.as_ref()),
-        "state": account_state(account),
-        "lock": account.lock,
-        "last_removal": account.last_removal.as_ref().map(removal_json),
-        "pending_removal": account.pending_removal.as_ref().map(removal_json),
-        "refusal": account.refusal,
-        "totp_required": account.totp_required,
-        "totp_enrolled_at": time_json(account.totp_enrolled_at.as_ref()),
-        "reported": account.is_reported,
-        "directory_checked_at": time_json(account.directory_checked_at.as_ref()),
-    })
+#[derive(Serialize)]
+pub(super) struct AccountJson<'a> {
+    connector: &'a str,
+    user_id: &'a str,
+    address: &'a str,
+    earlier_addresses: &'a [String],
+    other_names: &'a [String],
+    groups: &'a [String],
+    last_login_at: Option<String>,
+    state: &'static str,
+    lock: &'a str,
+    last_removal: Option<RemovalJson<'a>>,
+    pending_removal: Option<RemovalJson<'a>>,
+    refusal: &'a str,
+    totp_required: bool,
+    totp_enrolled_at: Option<String>,
+    reported: bool,
+    directory_checked_at: Option<String>,
+}
+
+pub(super) fn account_json(account: &UserAccount) -> AccountJson<'_> {
+    AccountJson {
+        connector: &account.connector,
+        user_id: &account.user_id,
+        address: &account.address,
+        earlier_addresses: &account.earlier_addresses,
+        other_names: &account.other_names,
+        groups: &account.groups,
+        last_login_at: time_json(account.last_login_at.as_ref()),
+        state: account_state(account),
+        lock: &account.lock,
+        last_removal: account.last_removal.as_ref().map(removal_json),
+        pending_removal: account.pending_removal.as_ref().map(removal_json),
+        refusal: &account.refusal,
+        totp_required: account.totp_required,
+        totp_enrolled_at: time_json(account.totp_enrolled_at.as_ref()),
+        reported: account.is_reported,
+        directory_checked_at: time_json(account.directory_checked_at.as_ref()),
+    }
 }
 
 pub(super) fn person_text(user: &DescribeUserResponse) -> String {
@@ -64,15 +84,27 @@ pub(super) fn person_text(user: &DescribeUserResponse) -> String {
     format!("{}\n{}", properties(&facts), accounts_table(&user.accounts, user.time.as_ref()))
 }
 
-pub(super) fn description_json(user: &DescribeUserResponse) -> Value {
-    json!({
-        "accounts": user.accounts.iter().map(account_json).collect::<Vec<_>>(),
-        "access": user.access.iter().map(access_json).collect::<Vec<_>>(),
-        "lock": user.lock.as_ref().map(lock_json),
-        "roles_at_muster": user.roles,
-        "job_rule": user.job_rule,
-        "sessions": user.sessions,
-        "refresh_tokens": user.refresh_tokens,
-        "tokens": user.tokens,
-    })
+#[derive(Serialize)]
+pub(super) struct DescriptionJson<'a> {
+    accounts: Vec<AccountJson<'a>>,
+    access: Vec<AccessJson<'a>>,
+    lock: Option<LockJson<'a>>,
+    roles_at_muster: &'a [String],
+    job_rule: &'a [String],
+    sessions: u64,
+    refresh_tokens: u64,
+    tokens: u64,
+}
+
+pub(super) fn description_json(user: &DescribeUserResponse) -> DescriptionJson<'_> {
+    DescriptionJson {
+        accounts: user.accounts.iter().map(account_json).collect(),
+        access: user.access.iter().map(access_json).collect(),
+        lock: user.lock.as_ref().map(lock_json),
+        roles_at_muster: &user.roles,
+        job_rule: &user.job_rule,
+        sessions: user.sessions,
+        refresh_tokens: user.refresh_tokens,
+        tokens: user.tokens,
+    }
 }

@@ -14,7 +14,7 @@ use muster_views::management::lock_state;
 use muster_views::urgency;
 use muster_views::users::account_name;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -113,6 +113,13 @@ impl LockCommand {
     }
 }
 
+#[derive(Serialize)]
+struct PreviewJson<'a> {
+    user: &'a str,
+    accounts: &'a [String],
+    dry_run: bool,
+}
+
 impl UserArgs {
     async fn preview_lock(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -140,7 +147,7 @@ impl UserArgs {
                 ]);
                 format!("would lock {user}, and revoke the user's tokens in all managed clusters\n{details}")
             },
-            || json!({ "user": user, "accounts": accounts, "dry_run": true }),
+            || PreviewJson { user, accounts: &accounts, dry_run: true },
         )
     }
 
@@ -204,10 +211,9 @@ impl UserArgs {
             }
             return self.follow_change(server, invocation).await;
         }
-        self.remote.output.print(
-            || format!("{} is not locked\n", self.user.get()),
-            || description_json(&DescribeLockResponse::default()),
-        )
+        self.remote
+            .output
+            .print(|| format!("{} is not locked\n", self.user.get()), DescriptionJson::default)
     }
 
     async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
@@ -280,6 +286,12 @@ async fn suggest_address(server: &Server, user: &str) {
     }
 }
 
+#[derive(Serialize)]
+struct LocksJson<'a> {
+    locks: Vec<StatusJson<'a>>,
+    lost: &'a [String],
+}
+
 async fn list(
     include_unlocked: bool,
     remote: &ListOptions,
@@ -307,8 +319,10 @@ async fn list(
         ));
     }
 
-    let json =
-        json!({ "locks": locks.iter().map(status_json).collect::<Vec<_>>(), "lost": orphaned });
+    let json = output::to_json(LocksJson {
+        locks: locks.iter().map(status_json).collect(),
+        lost: &orphaned,
+    });
     locks.sort_by_key(urgency::of_lock);
     let rows: Vec<_> = locks.iter().map(|it| row(it, now.as_ref())).collect();
     let header = ["USER", "STATE", "LOCKED BY", "CLUSTERS", "REASON"];
@@ -376,38 +390,75 @@ fn state_name(state: LockState) -> &'static str {
     }
 }
 
-pub(crate) fn lock_json(lock: &UserLock) -> Value {
-    json!({
-        "user": lock.user,
-        "reason": lock.reason,
-        "locked_by": lock.locked_by,
-        "locked_at": time_json(lock.locked_at.as_ref()),
-        "unlocked_at": time_json(lock.unlocked_at.as_ref()),
-        "id_tokens_expire_at": time_json(lock.id_tokens_expire_at.as_ref()),
-        "id_tokens_ended": lock.id_tokens_ended,
-        "accounts": lock.accounts,
-        "other_names": lock.other_names,
-        "matched_nobody": lock.matched_nobody,
-    })
+#[derive(Serialize)]
+pub(crate) struct LockJson<'a> {
+    user: &'a str,
+    reason: &'a str,
+    locked_by: &'a str,
+    locked_at: Option<String>,
+    unlocked_at: Option<String>,
+    id_tokens_expire_at: Option<String>,
+    id_tokens_ended: bool,
+    accounts: &'a [String],
+    other_names: &'a [String],
+    matched_nobody: bool,
 }
 
-fn status_json(status: &LockStatus) -> Value {
-    json!({
-        "lock": status.lock.as_ref().map(lock_json),
-        "confirmed": status.confirmed,
-        "pending": status.pending,
-        "unreachable": status.unreachable,
-        "unmanaged": status.unmanaged,
-    })
-}
-
-fn description_json(found: &DescribeLockResponse) -> Value {
-    let mut value = status_json(&found.status.clone().unwrap_or_default());
-    let clusters = found.clusters.iter();
-    let clusters = clusters
-        .map(|it| json!({ "id": it.id, "state": state_name(it.state()), "reason": it.reason }));
-    if let Some(fields) = value.as_object_mut() {
-        fields.insert("clusters".to_owned(), clusters.collect());
+pub(crate) fn lock_json(lock: &UserLock) -> LockJson<'_> {
+    LockJson {
+        user: &lock.user,
+        reason: &lock.reason,
+        locked_by: &lock.locked_by,
+        locked_at: time_json(lock.locked_at.as_ref()),
+        unlocked_at: time_json(lock.unlocked_at.as_ref()),
+        id_tokens_expire_at: time_json(lock.id_tokens_expire_at.as_ref()),
+        id_tokens_ended: lock.id_tokens_ended,
+        accounts: &lock.accounts,
+        other_names: &lock.other_names,
+        matched_nobody: lock.matched_nobody,
     }
-    value
+}
+
+#[derive(Default, Serialize)]
+struct StatusJson<'a> {
+    lock: Option<LockJson<'a>>,
+    confirmed: u64,
+    pending: u64,
+    unreachable: u64,
+    unmanaged: u64,
+}
+
+fn status_json(status: &LockStatus) -> StatusJson<'_> {
+    StatusJson {
+        lock: status.lock.as_ref().map(lock_json),
+        confirmed: status.confirmed,
+        pending: status.pending,
+        unreachable: status.unreachable,
+        unmanaged: status.unmanaged,
+    }
+}
+
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    id: &'a str,
+    state: &'static str,
+    reason: &'a str,
+}
+
+#[derive(Default, Serialize)]
+struct DescriptionJson<'a> {
+    #[serde(flatten)]
+    status: StatusJson<'a>,
+    clusters: Vec<ClusterJson<'a>>,
+}
+
+fn description_json(found: &DescribeLockResponse) -> DescriptionJson<'_> {
+    let status = found.status.as_ref().map(status_json).unwrap_or_default();
+    let clusters = found.clusters.iter();
+    let clusters = clusters.map(|it| ClusterJson {
+        id: &it.id,
+        state: state_name(it.state()),
+        reason: &it.reason,
+    });
+    DescriptionJson { status, clusters: clusters.collect() }
 }

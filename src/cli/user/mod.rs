@@ -13,11 +13,11 @@ use muster_proto::v1::{
     ReleaseFromLockRequest,
 };
 use muster_views::shell::quote;
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 use self::description::Description;
-use self::locks::{LockCommand, lock_json};
+use self::locks::{LockCommand, LockJson, lock_json};
 use self::sessions::Session;
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
@@ -27,6 +27,7 @@ use crate::client::remote::Remote;
 use crate::cluster::fleet_failure;
 use crate::format::table::or_dash;
 use crate::output::{self, Failure};
+use crate::user::format::AccountJson;
 
 /// Show what users can access, and lock those who leave.
 #[derive(Debug, Subcommand)]
@@ -107,6 +108,11 @@ pub(crate) async fn all_accounts(
     }
 }
 
+#[derive(Serialize)]
+struct AccountsJson<'a> {
+    accounts: Vec<AccountJson<'a>>,
+}
+
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -122,7 +128,7 @@ impl List {
         let addresses = found.accounts.iter().map(|account| or_dash(&account.address)).collect();
         let text = format::accounts_table(&found.accounts, found.time.as_ref());
         let accounts: Vec<_> = found.accounts.iter().map(format::account_json).collect();
-        self.remote.print(Listing::of_table(addresses, text, json!({ "accounts": accounts })))
+        self.remote.print(Listing::of_table(addresses, text, AccountsJson { accounts }))
     }
 }
 
@@ -156,6 +162,12 @@ impl Describe {
     }
 }
 
+#[derive(Serialize)]
+struct ReleasedJson<'a> {
+    released: &'a str,
+    lock: LockJson<'a>,
+}
+
 impl Release {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -185,7 +197,7 @@ impl Release {
         ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
         self.remote.output.print(
             || format!("{released} is released; its earlier owner stays locked as {}\n", lock.user),
-            || json!({ "released": released, "lock": lock_json(&lock) }),
+            || ReleasedJson { released: &released, lock: lock_json(&lock) },
         )
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use muster_proto::v1::ResetTotpRequest;
 use muster_views::users::AFTER_TOTP_RESET;
-use serde_json::json;
+use serde::Serialize;
 use tonic::Code;
 
 use crate::arguments::name::UserArgument;
@@ -17,6 +17,13 @@ pub(crate) struct ResetTotp {
     user: UserArgument,
     #[command(flatten)]
     remote: Remote,
+}
+
+#[derive(Serialize)]
+struct ResetJson {
+    sessions: u64,
+    tokens: u64,
+    refresh_tokens: u64,
 }
 
 impl ResetTotp {
@@ -35,12 +42,10 @@ impl ResetTotp {
         output::write_stderr_line(AFTER_TOTP_RESET);
         self.remote.output.print(
             || format!("reset the one-time codes of {user}, and ended their sessions\n"),
-            || {
-                json!({
-                    "sessions": ended.number,
-                    "tokens": ended.tokens,
-                    "refresh_tokens": ended.refresh_tokens,
-                })
+            || ResetJson {
+                sessions: ended.number,
+                tokens: ended.tokens,
+                refresh_tokens: ended.refresh_tokens,
             },
         )
     }

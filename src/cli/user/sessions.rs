@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
 use muster_state::auth::user_name::UserName;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::Invocation;
@@ -72,6 +72,11 @@ impl Session {
     }
 }
 
+#[derive(Serialize)]
+struct SessionsJson<'a> {
+    sessions: Vec<SessionJson<'a>>,
+}
+
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -98,8 +103,8 @@ impl List {
         } else {
             sessions_table(&sessions, now.as_ref())
         };
-        let sessions: Vec<Value> = sessions.iter().map(session_json).collect();
-        self.remote.print(Listing::of_table(ids, text, json!({ "sessions": sessions })))
+        let sessions = sessions.iter().map(session_json).collect();
+        self.remote.print(Listing::of_table(ids, text, SessionsJson { sessions }))
     }
 }
 
@@ -127,17 +132,34 @@ fn row(session: &BrowserSession, now: Option<&Timestamp>) -> [String; 7] {
     ]
 }
 
-fn session_json(session: &BrowserSession) -> Value {
-    json!({
-        "id": session.id,
-        "user": session.user,
-        "connector": session.connector,
-        "created_at": whole_seconds(session.created_at.as_ref()),
-        "expires_at": whole_seconds(session.expires_at.as_ref()),
-        "address": session.address,
-        "user_agent": session.user_agent,
-        "clients": session.clients,
-    })
+#[derive(Serialize)]
+struct SessionJson<'a> {
+    id: &'a str,
+    user: &'a str,
+    connector: &'a str,
+    created_at: String,
+    expires_at: String,
+    address: &'a str,
+    user_agent: &'a str,
+    clients: &'a [String],
+}
+
+fn session_json(session: &BrowserSession) -> SessionJson<'_> {
+    SessionJson {
+        id: &session.id,
+        user: &session.user,
+        connector: &session.connector,
+        created_at: whole_seconds(session.created_at.as_ref()),
+        expires_at: whole_seconds(session.expires_at.as_ref()),
+        address: &session.address,
+        user_agent: &session.user_agent,
+        clients: &session.clients,
+    }
+}
+
+#[derive(Serialize)]
+struct EndedJson {
+    ended: u64,
 }
 
 impl Revoke {
@@ -164,7 +186,7 @@ impl Revoke {
         }
 
         output::data(&match (self.remote.output, response.number) {
-            (Format::Json, number) => format!("{:#}\n", json!({ "ended": number })),
+            (Format::Json, number) => output::json_text(EndedJson { ended: number }),
             (Format::Table, 1) => "ended 1 session\n".to_owned(),
             (Format::Table, number) => format!("ended {number} sessions\n"),
         })

@@ -11,7 +11,7 @@ use muster_cli::format::table::table;
 use muster_cli::output::{self, Failure};
 use muster_proto::v1::{BackupFile, ListBackupsRequest};
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{Source, group_of, parse_group};
 
@@ -29,6 +29,11 @@ pub(crate) struct List {
     remote: ListOptions,
 }
 
+#[derive(Serialize)]
+struct BackupsJson {
+    backups: Vec<BackupJson>,
+}
+
 impl List {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let backups = if let Some(from) = self.from {
@@ -41,8 +46,8 @@ impl List {
         let names = backups.iter().map(|backup| backup.name.to_string()).collect();
         let rows: Vec<_> = backups.iter().map(row).collect();
         let text = table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows);
-        let backups: Vec<Value> = backups.iter().map(object).collect();
-        self.remote.print(Listing::of_table(names, text, json!({ "backups": backups })))
+        let backups = backups.iter().map(object).collect();
+        self.remote.print(Listing::of_table(names, text, BackupsJson { backups }))
     }
 }
 
@@ -108,14 +113,24 @@ fn row(backup: &StoredBackup) -> [String; 5] {
     [name.to_string(), kind(name).to_owned(), written(backup), bytes.to_string(), group_of(name)]
 }
 
-fn object(backup: &StoredBackup) -> Value {
+#[derive(Serialize)]
+struct BackupJson {
+    name: String,
+    kind: &'static str,
+    group: String,
+    time: String,
+    written: String,
+    bytes: u64,
+}
+
+fn object(backup: &StoredBackup) -> BackupJson {
     let name = backup.name;
-    json!({
-        "name": name.to_string(),
-        "kind": kind(name),
-        "group": group_of(name),
-        "time": whole_seconds(Some(&Timestamp { seconds: name.seconds, nanos: 0 })),
-        "written": written(backup),
-        "bytes": backup.bytes,
-    })
+    BackupJson {
+        name: name.to_string(),
+        kind: kind(name),
+        group: group_of(name),
+        time: whole_seconds(Some(&Timestamp { seconds: name.seconds, nanos: 0 })),
+        written: written(backup),
+        bytes: backup.bytes,
+    }
 }

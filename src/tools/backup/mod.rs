@@ -22,7 +22,7 @@ use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
 use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest, SaveSnapshotRequest};
 use muster_state::State;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tonic::Status;
 
 use self::list::List;
@@ -119,6 +119,14 @@ pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), 
     }
 }
 
+#[derive(Serialize)]
+struct CreatedJson<'a> {
+    name: &'a str,
+    bytes: u64,
+    destination: &'a str,
+    encrypted: bool,
+}
+
 async fn create(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let response = server.call(server.backup().create(CreateBackupRequest {})).await;
@@ -133,7 +141,12 @@ async fn create(remote: &Remote, invocation: &Invocation) -> Result<(), Failure>
     ));
     remote.output.print(
         || format!("{}\n", backup.name),
-        || json!({ "name": backup.name, "bytes": backup.bytes, "destination": created.destination, "encrypted": encrypted }),
+        || CreatedJson {
+            name: &backup.name,
+            bytes: backup.bytes,
+            destination: &created.destination,
+            encrypted,
+        },
     )
 }
 
@@ -418,6 +431,11 @@ fn check_state(name: BackupName, state: &State, data_key: Option<&DataKey>) -> R
     }
 }
 
+#[derive(Serialize)]
+struct VerificationsJson {
+    backups: Vec<VerificationJson>,
+}
+
 fn format_verifications(
     results: &[(BackupName, Result<Summary, Defect>)],
     format: Format,
@@ -440,34 +458,40 @@ fn format_verifications(
         }
         Format::Json => {
             let backups = results.iter().map(|(name, result)| verification_json(*name, result));
-            format!("{:#}\n", json!({ "backups": backups.collect::<Vec<_>>() }))
+            output::json_text(VerificationsJson { backups: backups.collect() })
         }
     }
 }
 
-fn verification_json(name: BackupName, result: &Result<Summary, Defect>) -> Value {
-    match result {
-        Ok(Summary { index, state: None }) => json!({
-            "name": name.to_string(),
-            "group": group_of(name),
-            "verified": true,
-            "checksums_only": true,
-            "index": index,
-        }),
-        Ok(Summary { index, state: Some(StateSummary { clusters, content }) }) => json!({
-            "name": name.to_string(),
-            "group": group_of(name),
-            "verified": true,
-            "index": index,
-            "clusters": clusters,
-            "content": content,
-        }),
-        Err(defect) => json!({
-            "name": name.to_string(),
-            "group": group_of(name),
-            "verified": false,
-            "error": defect.reason,
-        }),
+#[derive(Serialize)]
+struct VerificationJson {
+    name: String,
+    group: String,
+    verified: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    checksums_only: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clusters: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+fn verification_json(name: BackupName, result: &Result<Summary, Defect>) -> VerificationJson {
+    let summary = result.as_ref().ok();
+    let state = summary.and_then(|it| it.state.as_ref());
+    VerificationJson {
+        name: name.to_string(),
+        group: group_of(name),
+        verified: result.is_ok(),
+        checksums_only: result.is_ok() && state.is_none(),
+        index: summary.map(|it| it.index),
+        clusters: state.map(|it| it.clusters),
+        content: state.map(|it| it.content.clone()),
+        error: result.as_ref().err().map(|defect| defect.reason.clone()),
     }
 }
 

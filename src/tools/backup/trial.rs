@@ -13,7 +13,7 @@ use muster_cli::key_files::{BackupKeyFiles, read_data_key};
 use muster_cli::output::Failure;
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
 
 use super::{LATEST, Source, cannot_verify, load};
 
@@ -53,21 +53,25 @@ impl Trial {
         let state = restore_temporarily(backup, Predecessor::backup(name, &backups))?;
         self.check_secrets(&state)?;
 
-        let mut facts = vec![("backup", json!(name.to_string())), ("time", json!(time))];
-        facts.extend(contents(&state));
+        let facts = contents(name.to_string(), time, &state);
         self.output.print(
             || {
-                let text =
-                    |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                let rows: Vec<_> = facts.iter().map(|(name, value)| (*name, text(value))).collect();
+                let rows = [
+                    ("backup", facts.backup.clone()),
+                    ("time", facts.time.clone()),
+                    ("license_ends", facts.license_ends.clone()),
+                    ("clusters", facts.clusters.to_string()),
+                    ("auth", facts.auth.to_string()),
+                    ("connectors", facts.connectors.to_string()),
+                    ("clients", facts.clients.to_string()),
+                    ("policies", facts.policies.to_string()),
+                    ("receivers", facts.receivers.to_string()),
+                ];
                 properties(&rows)
                     + "the backup can be restored with these keys; the temporary copy was \
                          removed\n"
             },
-            || {
-                let fields = facts.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-                Value::Object(fields.collect::<Map<_, _>>())
-            },
+            || &facts,
         )
     }
 
@@ -105,15 +109,30 @@ fn restore_temporarily(
     Ok(replicas.first().ok_or_else(failed)?.state().clone())
 }
 
-fn contents(state: &State) -> [(&'static str, Value); 7] {
+#[derive(Serialize)]
+struct TrialJson {
+    backup: String,
+    time: String,
+    license_ends: String,
+    clusters: usize,
+    auth: bool,
+    connectors: usize,
+    clients: usize,
+    policies: usize,
+    receivers: usize,
+}
+
+fn contents(backup: String, time: String, state: &State) -> TrialJson {
     let license_end = state.licensing().record().and_then(|license| license.expires);
-    [
-        ("license_ends", json!(whole_seconds(license_end.as_ref()))),
-        ("clusters", json!(state.fleet().iter().filter(|(id, _)| *id != OWN_ID).count())),
-        ("auth", json!(state.auth().is_on())),
-        ("connectors", json!(state.identity().connectors().len())),
-        ("clients", json!(state.identity().clients().iter().count())),
-        ("policies", json!(state.management().policies().iter().count())),
-        ("receivers", json!(state.receivers().iter().count())),
-    ]
+    TrialJson {
+        backup,
+        time,
+        license_ends: whole_seconds(license_end.as_ref()),
+        clusters: state.fleet().iter().filter(|(id, _)| *id != OWN_ID).count(),
+        auth: state.auth().is_on(),
+        connectors: state.identity().connectors().len(),
+        clients: state.identity().clients().iter().count(),
+        policies: state.management().policies().iter().count(),
+        receivers: state.receivers().iter().count(),
+    }
 }

@@ -1,12 +1,13 @@
 //! `muster bench`: a load generator.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Subcommand;
 use muster_base::net::connection_limits;
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
-use serde_json::json;
+use serde::Serialize;
 use tracing::subscriber::NoSubscriber;
 
 mod agents;
@@ -91,6 +92,22 @@ pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
     }
 }
 
+#[derive(Serialize)]
+struct RatiosJson<'a> {
+    what: &'static str,
+    clients: u32,
+    tokens: Option<u64>,
+    done: u64,
+    rate: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    p999_ms: f64,
+    errors: u64,
+    errors_by_code: &'a BTreeMap<String, u64>,
+    #[serde(flatten)]
+    ratios: BTreeMap<String, f64>,
+}
+
 /// Prints each part of a run, with its ratio to the first part, which JSON calls `base`.
 fn report_ratios(
     load: &Load,
@@ -115,14 +132,21 @@ fn report_ratios(
         let tail = p99.as_secs_f64() / first.quantile(0.99).as_secs_f64();
         let errors: u64 = part.errors.values().sum();
         lines.push(if load.json {
-            let line = json!({
-                "what": name, "clients": load.clients, "tokens": tokens,
-                "done": part.latencies.len(), "rate": part.rate(),
-                "p50_ms": millis(p50), "p99_ms": millis(p99), "p999_ms": millis(p999),
-                format!("rate_to_{base}"): rate, format!("p99_to_{base}"): tail,
-                "errors": errors, "errors_by_code": part.errors,
-            });
-            line.to_string()
+            let line = RatiosJson {
+                what: name,
+                clients: load.clients,
+                tokens,
+                done: part.latencies.len(),
+                rate: part.rate(),
+                p50_ms: millis(p50),
+                p99_ms: millis(p99),
+                p999_ms: millis(p999),
+                errors,
+                errors_by_code: &part.errors,
+                ratios: [(format!("rate_to_{base}"), rate), (format!("p99_to_{base}"), tail)]
+                    .into(),
+            };
+            output::to_json(line).to_string()
         } else {
             format!(
                 "{name:<16}{:<10.0}{:<10}{:<10}{:<10}{rate:<8.2}{tail:<8.2}{errors}",
@@ -142,6 +166,25 @@ fn report_ratios(
     Ok(())
 }
 
+#[derive(Serialize)]
+struct ReportJson<'a> {
+    what: &'a str,
+    clients: u32,
+    connections: u32,
+    seconds: u32,
+    done: u64,
+    rate: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    p999_ms: f64,
+    max_ms: f64,
+    silence_ms: f64,
+    errors: u64,
+    errors_by_code: &'a BTreeMap<String, u64>,
+    #[serde(flatten)]
+    objects: BTreeMap<&'a str, u64>,
+}
+
 /// Prints a measurement. The load has used `count` of the `objects`, such as clusters or keys.
 fn report(
     what: &str,
@@ -157,23 +200,23 @@ fn report(
     let longest = Duration::from_micros(latencies.max());
 
     let text = if load.json {
-        let report = json!({
-            "what": what,
-            "clients": load.clients,
-            "connections": load.connections,
-            "seconds": load.seconds,
-            objects: count,
-            "done": latencies.len(),
-            "rate": rate,
-            "p50_ms": millis(p50),
-            "p99_ms": millis(p99),
-            "p999_ms": millis(p999),
-            "max_ms": millis(longest),
-            "silence_ms": millis(measured.longest_outage),
-            "errors": errors,
-            "errors_by_code": measured.errors,
-        });
-        format!("{report}\n")
+        let report = ReportJson {
+            what,
+            clients: load.clients,
+            connections: load.connections,
+            seconds: load.seconds,
+            done: latencies.len(),
+            rate,
+            p50_ms: millis(p50),
+            p99_ms: millis(p99),
+            p999_ms: millis(p999),
+            max_ms: millis(longest),
+            silence_ms: millis(measured.longest_outage),
+            errors,
+            errors_by_code: &measured.errors,
+            objects: [(objects, count)].into(),
+        };
+        format!("{}\n", output::to_json(report))
     } else {
         let by_code = measured.errors.iter().map(|(code, count)| format!("  {code} {count}"));
         format!(

@@ -1,7 +1,7 @@
 //! Benchmark of a fleet that reconnects at once. The load is open-loop: each cluster starts at its
 //! planned time, however slow the servers are, and its latency counts from that time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cli::license_authority::parse_time;
 use muster_cli::output;
 use muster_cli::output::Failure;
-use serde_json::json;
+use serde::Serialize;
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -62,6 +62,22 @@ pub(crate) struct Reconnect {
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Serialize)]
+struct ReportJson<'a> {
+    what: &'static str,
+    clusters: u32,
+    seconds: u32,
+    done: u64,
+    rate: f64,
+    open: u64,
+    p50_ms: f64,
+    p99_ms: f64,
+    p999_ms: f64,
+    max_ms: f64,
+    errors: u64,
+    errors_by_cause: &'a BTreeMap<String, u64>,
 }
 
 impl Reconnect {
@@ -140,13 +156,21 @@ impl Reconnect {
 
         let text = if self.json {
             let [p50, p99, p999, max] = latencies.map(millis);
-            let report = json!({
-                "what": "reconnect", "clusters": clusters, "seconds": seconds,
-                "done": done, "rate": measured.rate(), "open": open,
-                "p50_ms": p50, "p99_ms": p99, "p999_ms": p999, "max_ms": max,
-                "errors": errors, "errors_by_cause": measured.errors,
-            });
-            format!("{report}\n")
+            let report = ReportJson {
+                what: "reconnect",
+                clusters: *clusters,
+                seconds: *seconds,
+                done,
+                rate: measured.rate(),
+                open,
+                p50_ms: p50,
+                p99_ms: p99,
+                p999_ms: p999,
+                max_ms: max,
+                errors,
+                errors_by_cause: &measured.errors,
+            };
+            format!("{}\n", output::to_json(report))
         } else {
             let [p50, p99, p999, max] = latencies.map(format_latency);
             let causes = measured.errors.iter().map(|(cause, count)| format!("{count:<9}{cause}"));

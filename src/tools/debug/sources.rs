@@ -70,7 +70,8 @@ async fn add_group(bundle: &mut Bundle, server: &mut Server, group: &GroupStatus
     let summary = fleet.as_ref().ok();
     let text = status::format_status(group, &health, license, summary, incidents.as_ref());
     bundle.add("status.txt", "the output of muster status", &text);
-    let json = status::status_json(group, &health, license, summary, incidents.as_ref());
+    let json =
+        output::to_json(status::status_json(group, &health, license, summary, incidents.as_ref()));
     bundle.add("status.json", "the same as JSON", &format!("{json:#}\n"));
     bundle.add("members.txt", "each replica's view of the group", &format!("{group:#?}\n"));
     if let Err(status) = &fleet {
@@ -87,7 +88,7 @@ async fn events(server: &Server) -> Result<String, Status> {
     let mut stream = server.call(server.fleet().events(request)).await?;
     let mut text = String::new();
     while let Some(response) = stream.message().await? {
-        text.push_str(&output::lines(response.events.iter().map(event_json)));
+        text.push_str(&output::lines(response.events.iter().map(event_json).map(output::to_json)));
     }
     Ok(text)
 }

@@ -2,7 +2,7 @@
 
 use muster_cli::format::table::{or_dash, table};
 use muster_text::escape::escape_line;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::plan::Plan;
 use super::step::Step;
@@ -43,15 +43,37 @@ fn rows(steps: &[Step]) -> Vec<[String; 3]> {
     steps.chunk_by(|one, other| one.kind() == other.kind()).map(row).collect()
 }
 
-pub(super) fn json(plan: &Plan) -> Value {
-    let objects = |steps: &[Step]| -> Value {
-        steps.iter().map(|step| json!({ "kind": step.kind(), "name": step.name() })).collect()
-    };
-    let omissions = plan.omissions.iter().map(|it| json!({ "what": it.what, "reason": it.reason }));
-    json!({
-        "migrated": objects(&plan.steps),
-        "unchanged": objects(&plan.unchanged),
-        "not_migrated": omissions.collect::<Value>(),
-        "notes": plan.notes,
-    })
+#[derive(Serialize)]
+struct ObjectJson<'a> {
+    kind: &'static str,
+    name: &'a str,
+}
+
+fn objects(steps: &[Step]) -> Vec<ObjectJson<'_>> {
+    steps.iter().map(|step| ObjectJson { kind: step.kind(), name: step.name() }).collect()
+}
+
+#[derive(Serialize)]
+pub(super) struct PlanJson<'a> {
+    migrated: Vec<ObjectJson<'a>>,
+    unchanged: Vec<ObjectJson<'a>>,
+    not_migrated: Vec<OmissionJson<'a>>,
+    notes: &'a [String],
+}
+
+#[derive(Serialize)]
+struct OmissionJson<'a> {
+    what: &'a str,
+    reason: &'a str,
+}
+
+pub(super) fn json(plan: &Plan) -> PlanJson<'_> {
+    let omissions =
+        plan.omissions.iter().map(|it| OmissionJson { what: &it.what, reason: &it.reason });
+    PlanJson {
+        migrated: objects(&plan.steps),
+        unchanged: objects(&plan.unchanged),
+        not_migrated: omissions.collect(),
+        notes: &plan.notes,
+    }
 }

@@ -150,7 +150,7 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
     ok(&cli, "silence create leap -l team --schedule 0_2_29_2_* --for 1s");
     ok(&cli, "silence create disk web --for 1h --reason new_disk");
     let listed = ok(&cli, "silence list");
-    for text in ["1 of 4 clusters", "new disk", "2099-01-31T02:00:00+01:00", "0 2 29 2 *"] {
+    for text in ["1 of 4 clusters", "new disk", "2099-01-31T01:00:00Z", "0 2 29 2 *"] {
         assert!(listed.contains(text), "{text}:\n{listed}");
     }
     assert!(ok(&cli, "cluster describe web").contains("disk: new disk"));

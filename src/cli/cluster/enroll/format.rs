@@ -1,20 +1,39 @@
 //! The plan and the result of an enrollment, as text and as JSON.
 
+use std::collections::BTreeMap;
+
 use muster_agent::ROBOT;
 use muster_pachyderm::auth_v2::OidcConfig;
 use muster_pachyderm::enterprise_v2::State;
 use muster_proto::v1::EnrollAction;
 use muster_views::management::attributes_text;
 use muster_views::shell::quote;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
 use crate::arguments::confirm::ConfirmOptions;
-use crate::cluster::effects;
+use crate::cluster::effects::{self, EffectJson};
 use crate::format::table::{or_dash, properties};
 use crate::output;
+
+#[derive(Serialize)]
+pub(super) struct EnrollmentJson<'a> {
+    id: &'a str,
+    dry_run: bool,
+    changes: &'a [String],
+    region: &'a str,
+    tier: &'a str,
+    labels: &'a BTreeMap<String, String>,
+    policies: &'a [String],
+    effects: Option<Vec<EffectJson<'a>>>,
+    clients: Vec<&'a String>,
+    credentials_file: String,
+    root_token_file: Option<String>,
+    kubernetes_commands: [String; 2],
+    agent_command: String,
+}
 
 impl Enrollment<'_> {
     /// The changes in the order in which they are made; empty for an enrolled cluster.
@@ -112,27 +131,27 @@ impl Enrollment<'_> {
         output::lines(lines)
     }
 
-    pub(super) fn json(
-        &self,
-        plan: &EnrollPlan,
-        changes: &[String],
+    pub(super) fn json<'a>(
+        &'a self,
+        plan: &'a EnrollPlan,
+        changes: &'a [String],
         options: &ConfirmOptions,
-    ) -> Value {
-        json!({
-            "id": self.args.id,
-            "dry_run": options.dry_run,
-            "changes": changes,
-            "region": plan.preview.region,
-            "tier": plan.preview.tier,
-            "labels": plan.preview.labels,
-            "policies": plan.preview.policies,
-            "effects": plan.preview.effects.as_ref().map(effects::json),
-            "clients": plan.request.clients.iter().map(|it| &it.id).collect::<Vec<_>>(),
-            "credentials_file": self.folder.path(CREDENTIALS),
-            "root_token_file": self.root_token_file(),
-            "kubernetes_commands": self.kubernetes_commands(),
-            "agent_command": self.agent_command(),
-        })
+    ) -> EnrollmentJson<'a> {
+        EnrollmentJson {
+            id: &self.args.id,
+            dry_run: options.dry_run,
+            changes,
+            region: &plan.preview.region,
+            tier: &plan.preview.tier,
+            labels: &plan.preview.labels,
+            policies: &plan.preview.policies,
+            effects: plan.preview.effects.as_ref().map(effects::json),
+            clients: plan.request.clients.iter().map(|it| &it.id).collect(),
+            credentials_file: self.folder.path(CREDENTIALS),
+            root_token_file: self.root_token_file(),
+            kubernetes_commands: self.kubernetes_commands(),
+            agent_command: self.agent_command(),
+        }
     }
 
     fn root_token_file(&self) -> Option<String> {

@@ -208,7 +208,7 @@ impl Enroll {
         }
 
         output::data(&match options.remote.output {
-            Format::Json => format!("{:#}\n", enrollment.json(&plan, &changes, options)),
+            Format::Json => output::json_text(enrollment.json(&plan, &changes, options)),
             Format::Table if options.dry_run => String::new(),
             Format::Table => enrollment.result_text(&plan),
         })

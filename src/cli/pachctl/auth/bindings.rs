@@ -1,6 +1,6 @@
 //! Role bindings and permissions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
 use muster_pachyderm::auth_v2::{
@@ -9,7 +9,7 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{PlanRequest, PlanStep, ServerRoles};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::arguments::confirm;
 use crate::arguments::shown::Shown;
@@ -147,6 +147,11 @@ impl BindingResource {
     }
 }
 
+#[derive(Serialize)]
+struct BindingsJson {
+    bindings: BTreeMap<String, BTreeSet<String>>,
+}
+
 pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<(), Failure> {
     let (target, shown) = match command {
         GetRoles::Cluster(shown) => (BindingResource::Cluster, shown),
@@ -163,8 +168,8 @@ pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<()
     let roles_by_principal = binding
         .entries
         .iter()
-        .map(|(principal, roles)| (principal, json!(roles.roles.keys().collect::<BTreeSet<_>>())));
-    let json = json!({ "bindings": roles_by_principal.collect::<Value>() });
+        .map(|(principal, roles)| (principal.clone(), roles.roles.keys().cloned().collect()));
+    let json = BindingsJson { bindings: roles_by_principal.collect() };
     shown.print(&lines(binding), &json)
 }
 
@@ -235,6 +240,12 @@ async fn confirm_own_loss(server: &Server, change: ServerRoles) -> Result<(), Fa
     lines.iter().try_for_each(|line| confirm::ask_or_warn(line))
 }
 
+#[derive(Serialize)]
+struct PermissionsJson<'a> {
+    roles: &'a [String],
+    permissions: Vec<&'a str>,
+}
+
 pub(super) async fn check(
     command: CheckPermissions,
     invocation: &Invocation,
@@ -263,5 +274,5 @@ pub(super) async fn check(
     let names: Vec<&str> = granted.permissions().map(|it: Permission| it.as_str_name()).collect();
     let roles = granted.roles.join(" ");
     let text = format!("Roles: [{roles}]\nPermissions: [{}]\n", names.join(" "));
-    shown.print(&text, &json!({ "roles": granted.roles, "permissions": names }))
+    shown.print(&text, &PermissionsJson { roles: &granted.roles, permissions: names })
 }

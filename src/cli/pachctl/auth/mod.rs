@@ -16,7 +16,7 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_text::TextError;
 use muster_text::escape::escape;
-use serde_json::json;
+use serde::Serialize;
 use tonic::{Code, Status};
 
 pub(crate) use self::login::open_browser;
@@ -160,6 +160,11 @@ pub(crate) async fn run(command: Auth, invocation: &Invocation) -> Result<(), Fa
     }
 }
 
+#[derive(Serialize)]
+struct GroupsJson<'a> {
+    groups: &'a [String],
+}
+
 async fn get_groups(
     user: Option<String>,
     shown: Shown,
@@ -176,7 +181,12 @@ async fn get_groups(
         }
     };
     let groups = response.map_err(|status| failure_without_code(&status))?.groups;
-    shown.print(&format!("{}\n", groups.join("\n")), &json!({ "groups": groups }))
+    shown.print(&format!("{}\n", groups.join("\n")), &GroupsJson { groups: &groups })
+}
+
+#[derive(Serialize)]
+struct RolesJson<'a> {
+    roles: &'a [String],
 }
 
 async fn roles_for_permission(
@@ -193,7 +203,7 @@ async fn roles_for_permission(
     let mut names: Vec<String> = roles.into_iter().map(|role| role.name).collect();
     names.sort();
     // pachctl prints no newline at the end.
-    shown.print(&names.join("\n"), &json!({ "roles": names }))
+    shown.print(&names.join("\n"), &RolesJson { roles: &names })
 }
 
 /// None for a method that the server does not implement. Pachyderm returns the same code for other

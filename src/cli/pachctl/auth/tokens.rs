@@ -6,7 +6,7 @@ use muster_pachyderm::auth_v2::{
     RotateRootTokenRequest, WhoAmIRequest, WhoAmIResponse,
 };
 use muster_text::go_duration;
-use serde_json::json;
+use serde::Serialize;
 
 use super::activate::WARNING;
 use super::{IgnoredArgs, ServerArgs, read_token};
@@ -52,9 +52,15 @@ pub(crate) fn format_text(who: &WhoAmIResponse) -> String {
     format!("You are \"{}\"\n{expires}", who.username)
 }
 
+#[derive(Serialize)]
+struct WhoamiJson<'a> {
+    username: &'a str,
+    expiration: Option<String>,
+}
+
 pub(crate) fn format_json(who: &WhoAmIResponse) -> String {
     let expiration = who.expiration.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time)));
-    format!("{}\n", json!({ "username": who.username, "expiration": expiration }))
+    format!("{}\n", output::to_json(WhoamiJson { username: &who.username, expiration }))
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +77,11 @@ pub(crate) struct GetRobotToken {
     shown: Shown,
     #[command(flatten)]
     on: ServerArgs,
+}
+
+#[derive(Serialize)]
+struct TokenJson<'a> {
+    token: &'a str,
 }
 
 impl GetRobotToken {
@@ -90,7 +101,7 @@ impl GetRobotToken {
         let response = server.call(server.auth().get_robot_token(request)).await;
         let token = response.map_err(|status| failure_without_code(&status))?.token;
         if self.shown.is_json() {
-            return output::secret(&format!("{:#}\n", json!({ "token": token })));
+            return output::secret(&output::json_text(TokenJson { token: &token }));
         }
         output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })
     }

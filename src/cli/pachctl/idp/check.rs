@@ -5,13 +5,13 @@ use clap::{ArgGroup, Args};
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse, Removals};
 use muster_text::escape::escape;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{DocumentArgs, connectors, parse_failure};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::directory::format::{planned_removals_table, removals_json};
+use crate::directory::format::{RemovalsJson, planned_removals_table, removals_json};
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
@@ -69,14 +69,34 @@ fn read_with_config(document: &DocumentArgs) -> Result<IdpConnector, Failure> {
     Ok(connector)
 }
 
-fn report_json(report: &CheckConnectorResponse) -> Value {
+#[derive(Serialize)]
+struct ReportJson<'a> {
+    steps: Vec<StepJson<'a>>,
+    user: Option<UserJson<'a>>,
+    removals: Option<RemovalsJson<'a>>,
+    sign_outs: Option<RemovalsJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct UserJson<'a> {
+    email: &'a str,
+    groups: &'a [String],
+}
+
+#[derive(Serialize)]
+struct StepJson<'a> {
+    action: &'a str,
+    error: &'a str,
+}
+
+fn report_json(report: &CheckConnectorResponse) -> ReportJson<'_> {
     let steps =
-        report.steps.iter().map(|step| json!({ "action": step.action, "error": step.error }));
+        report.steps.iter().map(|step| StepJson { action: &step.action, error: &step.error });
     let user =
-        report.user.as_ref().map(|user| json!({ "email": user.email, "groups": user.groups }));
+        report.user.as_ref().map(|user| UserJson { email: &user.email, groups: &user.groups });
     let removals = report.removals.as_ref().map(|removals| removals_json(Some(removals)));
     let sign_outs = report.sign_outs.as_ref().map(|users| removals_json(Some(users)));
-    json!({ "steps": steps.collect::<Vec<_>>(), "user": user, "removals": removals, "sign_outs": sign_outs })
+    ReportJson { steps: steps.collect(), user, removals, sign_outs }
 }
 
 fn removals_text(removals: &Removals) -> String {

@@ -14,6 +14,7 @@ use muster_proto::v1::{
     RotateClientSecretRequest,
 };
 use muster_text::go_duration;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::Request;
 
@@ -204,14 +205,30 @@ pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
+#[derive(Serialize)]
+struct ClientsJson<'a> {
+    clients: Vec<ClientJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ClientJson<'a> {
+    id: &'a str,
+    name: &'a str,
+    redirect_uris: &'a [String],
+}
+
 pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
     let response =
         server.call(server.identity().list_oidc_clients(ListOidcClientsRequest {})).await;
     let found = response.map_err(|status| failure_without_code(&status))?.clients;
-    let listed = found.iter().map(|client| json!({ "id": client.id, "name": client.name, "redirect_uris": client.redirect_uris }));
+    let listed = found.iter().map(|client| ClientJson {
+        id: &client.id,
+        name: &client.name,
+        redirect_uris: &client.redirect_uris,
+    });
     let names: Vec<String> = found.iter().map(|client| client.id.clone()).collect();
     let text = output::lines(&names);
-    let json = json!({ "clients": listed.collect::<Vec<_>>() });
+    let json = output::to_json(ClientsJson { clients: listed.collect() });
     style.print(Listing { names, rows: text.clone(), text, json })
 }
 

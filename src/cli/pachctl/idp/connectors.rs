@@ -9,7 +9,7 @@ use muster_proto::v1::{ConnectorState, ListConnectorStatesRequest};
 use muster_text::escape::escape_line;
 use muster_text::parse_error;
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{DocumentArgs, parse_failure, print_document};
 use crate::arguments::listing::{ListStyle, Listing};
@@ -95,6 +95,20 @@ pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
+#[derive(Serialize)]
+struct ConnectorsJson<'a> {
+    connectors: Vec<ConnectorJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ConnectorJson<'a> {
+    id: &'a str,
+    name: &'a str,
+    r#type: &'a str,
+    version: i64,
+    error: Option<&'a String>,
+}
+
 pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
     let request = ListIdpConnectorsRequest {};
     let response = server.call(server.identity().list_idp_connectors(request)).await;
@@ -109,16 +123,16 @@ pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failur
     let listed = found.iter().map(|connector| {
         let failed =
             states.iter().find(|state| state.id == connector.id && !state.error.is_empty());
-        json!({
-            "id": connector.id,
-            "name": connector.name,
-            "type": connector.r#type,
-            "version": connector.config_version,
-            "error": failed.map(|state| &state.error),
-        })
+        ConnectorJson {
+            id: &connector.id,
+            name: &connector.name,
+            r#type: &connector.r#type,
+            version: connector.config_version,
+            error: failed.map(|state| &state.error),
+        }
     });
     let names = found.iter().map(|connector| connector.id.clone()).collect();
-    let json = json!({ "connectors": listed.collect::<Vec<_>>() });
+    let json = output::to_json(ConnectorsJson { connectors: listed.collect() });
     style.print(Listing { names, rows: text.clone(), text, json })?;
 
     // Scripts expect the same standard output as from pachctl.
@@ -200,6 +214,8 @@ fn take_ignoring_case(given: &mut Map<String, Value>, key: &str) -> Option<Value
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
