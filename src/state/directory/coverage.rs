@@ -2,7 +2,8 @@
 //! the incidents all show this one list.
 //!
 //! Each item of the list is a *gap*. A *fault* is a gap that opens an incident. A *leaver* is a
-//! user whom the directory has removed.
+//! user whom the directory has removed. A *reported* account belongs to a user whom only a cluster
+//! has reported, and who has never signed in through Muster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

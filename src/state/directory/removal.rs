@@ -96,13 +96,13 @@ impl DirectoryHandler<'_> {
         account.last_removal = Some(past_removal);
         self.identity.sign_ins.accounts.set(account.clone());
 
-        let reason = reason(finding);
-        self.audit_account(key, "RemoveAccess", &reason);
+        let explanation = reason(finding);
+        self.audit_account(key, "RemoveAccess", &explanation);
         if !finding.lost_groups.is_empty() {
             self.take_groups_of_person(account, &finding.lost_groups);
         }
         if finding.absence() != Absence::None {
-            self.lock_for_connector(key, &reason);
+            self.lock_for_connector(key, &explanation);
         }
     }
 
@@ -129,6 +129,7 @@ impl DirectoryHandler<'_> {
             return;
         }
 
+        // The new time of the claims comes from no login, so it must not outdate what is still pending.
         self.keep_lost_groups(key, LogTime::NEVER);
         // If the group returns, the next login must ask the identity provider for it.
         self.people_handler().expire_sessions_of(&account);
@@ -137,9 +138,11 @@ impl DirectoryHandler<'_> {
         // Sessions and refresh tokens with older claims then take the groups of the account.
         account.set_claimed(self.entry.time);
         self.identity.sign_ins.accounts.set(account);
-        let revision = self.management.revision();
+
+        // The clusters lose the groups too, and must gain none through this change.
+        let revision_before = self.management.revision();
         self.people_handler().derive_groups(key, &groups.iter().cloned().collect());
-        self.people_handler().mark_as_removals(revision);
+        self.people_handler().mark_as_removals(revision_before);
     }
 
     /// Runs when the directory has the user of an account. A removed user can then sign in again,

@@ -48,6 +48,7 @@ impl Monitor<'_> {
         let evaluator =
             Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring };
         let has_gap = evaluator.has_gap(cluster, now);
+        // Both are rare, and recording them may change the cluster, so it is then looked up again.
         if outage.is_some() || has_gap {
             if let Some(outage) = outage {
                 self.record_outage(outage);
@@ -107,7 +108,8 @@ impl Monitor<'_> {
     }
 
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
-    /// send such heartbeats, so the state changes only for a secret that the cluster had.
+    /// send such heartbeats, so only a secret that the cluster had locks it out. Of any other
+    /// secret, only the time is stored.
     pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
         let id = heartbeat.id.as_str();
         if !self.entry.has(Feature::Incidents) {

@@ -7,28 +7,25 @@ use super::PeopleHandler;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::Holder;
-use crate::limits;
+use crate::{LogTime, limits};
 
 impl PeopleHandler<'_> {
     /// Takes an address from the holders who have passed it on. Returns the last use of the address
     /// by such a holder, or none if the address has no new owner.
     fn take_from_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
         let holders = self.accounts().holders_of(email);
-        let has_passed_on =
-            |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
-        let earlier: Vec<Holder<'_>> = holders.iter().filter(has_passed_on).copied().collect();
-        let last_use =
-            earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen())?.clone();
+        let earlier = earlier_holders(&holders);
+        let last_use = last_use(&earlier)?;
+        let handover = handover_time(&holders, &earlier)?;
 
         // The earlier owner may have further accounts, which have not logged in since the move. So
         // the address is taken from every account that last used it before the new owner came.
-        let is_new_owner =
-            |other: &&Holder<'_>| earlier.iter().all(|holder| holder.has_passed_to(**other));
-        let handover =
-            holders.iter().filter(is_new_owner).map(|it| it.address.first_seen()).min()?;
-        let outdated = holders.iter().filter(|holder| holder.address.seen() < handover);
-        let accounts: Vec<_> =
-            outdated.map(|holder| AccountRef::of_row(holder.account).to_id()).collect();
+        let mut accounts = Vec::new();
+        for holder in &holders {
+            if holder.address.seen() < handover {
+                accounts.push(AccountRef::of_row(holder.account).to_id());
+            }
+        }
         self.take_address(&accounts, email);
         Some(last_use)
     }
@@ -75,4 +72,32 @@ impl PeopleHandler<'_> {
             self.identity.sign_ins.accounts.set(account);
         }
     }
+}
+
+/// The holders who have passed the address on to another one.
+fn earlier_holders<'a>(holders: &[Holder<'a>]) -> Vec<Holder<'a>> {
+    let mut earlier = Vec::new();
+    for holder in holders {
+        if holders.iter().any(|other| holder.has_passed_to(*other)) {
+            earlier.push(*holder);
+        }
+    }
+    earlier
+}
+
+fn last_use(holders: &[Holder<'_>]) -> Option<AccountAddress> {
+    let latest = holders.iter().max_by_key(|holder| holder.address.seen())?;
+    Some(latest.address.clone())
+}
+
+/// When the new owner first used the address. That is a holder to whom all `earlier` ones have
+/// passed it.
+fn handover_time(holders: &[Holder<'_>], earlier: &[Holder<'_>]) -> Option<LogTime> {
+    let mut first_uses = Vec::new();
+    for candidate in holders {
+        if earlier.iter().all(|holder| holder.has_passed_to(*candidate)) {
+            first_uses.push(candidate.address.first_seen());
+        }
+    }
+    first_uses.into_iter().min()
 }

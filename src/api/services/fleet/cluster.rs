@@ -150,7 +150,7 @@ pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> Cluster
     let is_serious = health.status == Health::Lost
         || health.has_confirmed_outage()
         || health.overdue
-        || health.unprotected().is_some();
+        || health.unprotected_cause().is_some();
     let has_problem = is_serious
         || health.status == Health::Missing
         || health.flapping

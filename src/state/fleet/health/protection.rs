@@ -31,7 +31,7 @@ impl ClusterHealth {
     }
 
     /// The condition that makes the cluster unprotected, as of the last evaluation.
-    pub fn unprotected(&self) -> Option<ConditionKind> {
+    pub fn unprotected_cause(&self) -> Option<ConditionKind> {
         let cause = self.protection()?.cause();
         if cause == ConditionKind::Unspecified { None } else { Some(cause) }
     }
@@ -41,11 +41,12 @@ impl ClusterHealth {
         let mut failures =
             self.protection().into_iter().flat_map(|protection| &protection.failures);
         failures
-            .find(|failure| Some(failure.kind()) == self.unprotected())
+            .find(|failure| Some(failure.kind()) == self.unprotected_cause())
             .map_or("", |failure| &failure.detail)
     }
 
-    pub(crate) fn set_unprotected(&mut self, cause: Option<ConditionKind>) {
+    /// Stores the cause that an evaluation has found. A new cause announces all current failures.
+    pub(crate) fn record_unprotected_cause(&mut self, cause: Option<ConditionKind>) {
         let Some(protection) = self.protection_mut() else { return };
         if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
             // The absence is stored as a failure, so that an outage cannot excuse it afterwards.

@@ -419,7 +419,7 @@ impl ClusterHealth {
             rejected: self.rejected,
             has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
-            unprotected: self.unprotected(),
+            unprotected: self.unprotected_cause(),
             liveness: self.timeline().liveness(),
             downtime: self.timeline().current_downtime(),
             alarm: self.alarm(),
@@ -434,7 +434,7 @@ impl ClusterHealth {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
         self.change_irregular(|stored| stored.maintenance_absence = evaluation.maintenance_absence);
-        self.set_unprotected(evaluation.unprotected);
+        self.record_unprotected_cause(evaluation.unprotected);
         self.set_alarm(evaluation.alarm);
         if self.has_confirmed_outage() {
             // The incident about the outage covers these changes, also after its end.

@@ -24,7 +24,7 @@ impl Evaluator<'_> {
         next: &mut Earliest,
     ) -> Option<ConditionKind> {
         let protection = cluster.health.protection()?;
-        let current = cluster.health.unprotected();
+        let current = cluster.health.unprotected_cause();
         let renewed = protection.renewed();
         let outages = self.monitoring.outages.since(cluster.region(), renewed);
         let absence = Absence::new(renewed, protection.period(), self.grace(), outages);

@@ -269,7 +269,7 @@ impl Evaluator<'_> {
         let status = cluster.health.status;
         if kind == FleetEventKind::ClusterUnprotected {
             let current =
-                conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
+                conditions::name(cluster.health.unprotected_cause().unwrap_or_default()).to_owned();
             return FleetEvent {
                 current,
                 reason: cluster.health.unprotected_reason().to_owned(),
@@ -399,7 +399,9 @@ fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, 
     } else if kind == IncidentKind::ClusterProbeWarning {
         warning(health.has_probe_warning, Event::ClusterProbeWarning)
     } else {
-        health.unprotected().map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier())))
+        health
+            .unprotected_cause()
+            .map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier())))
     }
 }
 

@@ -97,35 +97,58 @@ impl Monitor<'_> {
 
     /// Opens and resolves the incidents about disconnected regions and unreachable replicas.
     pub(super) fn update_member_incidents(&mut self) {
-        use FleetEventKind as Event;
-
+        // Both lists depend on the open incidents, so they are made before any of those changes.
         let regions = self.regions_needing_incident();
-        let replicas = self.monitoring.members.iter().filter(|it| {
-            if self.incidents.find_open(IncidentKind::ReplicaUnreachable, &it.name).is_some() {
-                return it.unreachable || it.unsteady;
+        let mut region_problems = Vec::new();
+        for region in &regions {
+            region_problems.push(region_event(
+                FleetEventKind::RegionDisconnected,
+                Severity::Critical,
+                region,
+            ));
+        }
+        let mut replica_problems = Vec::new();
+        for member in &self.monitoring.members {
+            if self.replica_needs_incident(member, &regions) {
+                replica_problems.push(member_event(
+                    FleetEventKind::MemberUnreachable,
+                    Severity::Warning,
+                    member,
+                ));
             }
-            // The incident of a disconnected region covers its replicas.
-            it.unreachable && !it.restarting && !regions.contains(it.region.as_str())
-        });
-        let replicas =
-            replicas.map(|it| member_event(Event::MemberUnreachable, Severity::Warning, it));
-        let replicas = replicas.collect();
-        let regions = regions
-            .iter()
-            .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it))
-            .collect();
+        }
 
-        self.incident_handler().update_all(IncidentKind::RegionDisconnected, regions, |incident| {
-            region_event(Event::RegionReconnected, Severity::Info, &incident.subject)
-        });
+        self.incident_handler().update_all(
+            IncidentKind::RegionDisconnected,
+            region_problems,
+            |incident| {
+                region_event(FleetEventKind::RegionReconnected, Severity::Info, &incident.subject)
+            },
+        );
         self.incident_handler().update_all(
             IncidentKind::ReplicaUnreachable,
-            replicas,
+            replica_problems,
             |incident| FleetEvent {
-                kind: Event::MemberReachable.into(),
+                kind: FleetEventKind::MemberReachable.into(),
                 ..incident.problem().clone()
             },
         );
+    }
+
+    fn replica_needs_incident(
+        &self,
+        member: &GroupMemberState,
+        disconnected_regions: &BTreeSet<&str>,
+    ) -> bool {
+        // An open incident lasts until the replica responds steadily.
+        if self.incidents.find_open(IncidentKind::ReplicaUnreachable, &member.name).is_some() {
+            return member.unreachable || member.unsteady;
+        }
+        // The incident of a disconnected region covers its replicas.
+        if disconnected_regions.contains(member.region.as_str()) {
+            return false;
+        }
+        member.unreachable && !member.restarting
     }
 
     /// The regions that are disconnected, unless all their replicas are restarting.
