@@ -114,6 +114,7 @@ impl<'a> Comparison<'a> {
     pub(crate) fn into_effects(mut self) -> Effects {
         self.digest_replaced();
         let mut warnings = Vec::from_iter(tier_warning(&self.without_tier));
+        warnings.extend(similar_regions(self.before.state, self.after.state));
         if !self.excused_outages.is_empty() {
             let total = u64::try_from(self.excused_outages.len()).unwrap_or(u64::MAX);
             warnings.push(format!(
@@ -319,4 +320,18 @@ impl Side<'_> {
 
 pub(crate) fn named(kind: EffectKind, name: &str) -> Effect {
     Effect { kind: kind.into(), name: name.to_owned(), ..Effect::default() }
+}
+
+/// A warning for each new region that differs from another one only in case.
+fn similar_regions(before: &State, after: &State) -> Vec<String> {
+    let [old, all] = [before, after].map(|state| {
+        state.fleet().counts().groups().map(|(region, ..)| region).collect::<BTreeSet<_>>()
+    });
+    let warning = |new: &&str| {
+        let other = all.iter().find(|it| *it != new && it.eq_ignore_ascii_case(new))?;
+        Some(format!(
+            "the region {new} differs from {other} only in case, and counts as another region"
+        ))
+    };
+    all.difference(&old).filter_map(warning).collect()
 }

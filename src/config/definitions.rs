@@ -305,7 +305,7 @@ settings! {
         "issuer-ca",
         "FILE",
         "",
-        "CA certificates (PEM) to trust for identity providers and receivers of notifications, in \
+        "CA certificates (PEM) to trust for identity providers, receivers and back-channel logouts, in \
          addition to those of the system.",
     ),
     LOCALHOST_ISSUER = single(

@@ -44,7 +44,7 @@ pub(crate) struct List {
     #[arg(long, default_value = "", hide_default_value = true)]
     rpc: String,
     /// Only resources whose name contains this text, such as `cluster:payroll`.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, visible_alias = "cluster", default_value = "", hide_default_value = true)]
     resource: String,
     /// Match `--principal` as a substring, and ignore case in `--principal` and `--resource`.
     #[arg(long)]

@@ -7,6 +7,8 @@ use muster_proto::v1::{ClusterFilter, ClusterState, FleetCluster};
 use muster_text::go_duration;
 use muster_views::fleet::{STATES, is_managed};
 
+use crate::arguments::labels::{self, LabelFlag};
+
 // Not doc comments: clap would print them as descriptions of the commands.
 
 // Filters that `fleet set` has, too, where `--region` and `--tier` are new values.
@@ -42,6 +44,8 @@ pub(crate) struct Filter {
     /// Only clusters of these tiers.
     #[arg(long, value_delimiter = ',')]
     tier: Vec<String>,
+    #[command(flatten)]
+    labels: LabelFlag,
     #[command(flatten)]
     health: HealthFilter,
 }
@@ -162,6 +166,8 @@ impl Filter {
         ClusterFilter {
             regions: self.region.clone(),
             tiers: self.tier.clone(),
+            selector: labels::selector(&self.labels.conditions(), Some(&self.health.selector), "")
+                .unwrap_or_default(),
             ..self.health.to_message()
         }
     }

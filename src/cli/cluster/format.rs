@@ -210,7 +210,8 @@ fn reason(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
         return remarks(cluster);
     }
     let condition = condition::describe(cluster, now.copied());
-    let flags = further_flags(cluster).collect::<Vec<_>>().join(", ");
+    let is_news = |flag: &&str| condition.silence.is_none() || *flag != "muted";
+    let flags = further_flags(cluster).filter(is_news).collect::<Vec<_>>().join(", ");
     let parts = [condition.line(), condition.cause, flags];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }

@@ -16,6 +16,8 @@ pub(crate) struct Label {
     /// of IDs, a filter can select the clusters.
     #[arg(required = true, value_name = "ID|KEY=VALUE|KEY-")]
     words: Vec<String>,
+    #[arg(long = "cluster", value_name = "ID", value_delimiter = ',', hide = true)]
+    flagged_ids: Vec<String>,
     #[command(flatten)]
     options: ChangeOptions,
     // The last one, as clap continues its heading.
@@ -26,7 +28,7 @@ pub(crate) struct Label {
 impl Label {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let (ids, changes) = split_words(&self.words)?;
-        let filter = Some(targets(ids, self.filter.to_message())?);
+        let filter = Some(targets([self.flagged_ids, ids].concat(), self.filter.to_message())?);
         let server = self.options.remote.connect_for_plan(invocation).await?;
         for key in &changes.remove_labels {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;

@@ -28,6 +28,14 @@ pub(crate) struct RotateSecrets {
     /// IDs of the clusters. Instead, a filter or `--all` can select them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
+    #[arg(
+        long = "cluster",
+        value_name = "ID",
+        value_delimiter = ',',
+        hide = true,
+        conflicts_with = "all"
+    )]
+    flagged_ids: Vec<String>,
     /// All managed clusters.
     #[arg(long, conflicts_with = "ids")]
     all: bool,
@@ -51,10 +59,10 @@ struct RotationJson<'a> {
 
 impl RotateSecrets {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let RotateSecrets { ids, all, wait, options, filter } = self;
+        let RotateSecrets { ids, flagged_ids, all, wait, options, filter } = self;
         let filter = filter.to_message();
         let all = all && filter == ClusterFilter::default();
-        let mut filter = if all { filter } else { targets(ids, filter)? };
+        let mut filter = if all { filter } else { targets([flagged_ids, ids].concat(), filter)? };
 
         let server = options.remote.connect_for_plan(invocation).await?;
         let planned = send(&server, &filter, Mode::DryRun).await?;

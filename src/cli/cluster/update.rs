@@ -54,6 +54,9 @@ struct Changes {
     /// Tier of the clusters; empty: none. A lost cluster of the tier `production` is critical.
     #[arg(long)]
     tier: Option<String>,
+    /// Set a label, and keep the others. Can be repeated. `muster cluster label` also removes labels.
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = muster_views::label::parse)]
+    label: Vec<(String, String)>,
     /// Expected time between two heartbeats, such as `30m`; 0: learned from the heartbeats.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
     interval: Option<Duration>,
@@ -68,12 +71,13 @@ struct Changes {
 
 impl Update {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let Changes { region, tier, interval, mute, unmute } = self.changes;
+        let Changes { region, tier, label, interval, mute, unmute } = self.changes;
         let request = SetAttributesRequest {
             filter: Some(targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?),
             region,
             tier,
             interval: interval.and_then(|it| it.try_into().ok()),
+            set_labels: label.into_iter().collect(),
             muted: (mute || unmute).then_some(mute),
             ..SetAttributesRequest::default()
         };

@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 
 use self::format::{description_json, format_description, format_list, list_json};
 use self::reference::Reference;
+use crate::arguments::labels::{self, AttributeFlags};
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
@@ -66,6 +67,8 @@ pub(crate) struct List {
     #[arg(short = 'l', long)]
     selector: Option<String>,
     #[command(flatten)]
+    attributes: AttributeFlags,
+    #[command(flatten)]
     remote: ListOptions,
 }
 
@@ -89,7 +92,9 @@ impl List {
             ..ListIncidentsRequest::default()
         };
         let mut response = fetch_all(&server, request).await?;
-        if let Some(text) = &self.selector {
+        if let Some(text) =
+            &labels::selector(&self.attributes.conditions(), self.selector.as_deref(), "")
+        {
             let selector = Selector::parse(text).map_err(|_| {
                 Failure::new("the selector must be like team=data,tier=production")
                     .exit(Exit::Usage)

@@ -12,13 +12,15 @@ use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 
+use crate::arguments::labels::{self, AttributeFlags};
 use crate::arguments::times;
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::fleet_failure;
 use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("clusters").args(["cluster", "selector", "all"])))]
+#[command(group(ArgGroup::new("clusters").args(["cluster", "selector", "all", "region", "tier", "label"]).multiple(true)))]
+#[command(group(ArgGroup::new("choice").args(["cluster", "selector", "all"])))]
 #[command(group(ArgGroup::new("holders").args(["principal", "user", "group"]).multiple(true)))]
 pub(super) struct Settings {
     /// The clusters with these IDs, such as `payroll-us,payroll-eu`.
@@ -28,8 +30,10 @@ pub(super) struct Settings {
     /// agent reports do not count.
     #[arg(short = 'l', long, value_parser = NonEmptyStringValueParser::new())]
     selector: Option<String>,
+    #[command(flatten)]
+    attributes: AttributeFlags,
     /// All clusters.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["region", "tier", "label"])]
     all: bool,
     /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated, or be a list
     /// with commas.
@@ -80,9 +84,18 @@ impl Settings {
         if !self.role.is_empty() {
             policy.roles = self.role;
         }
-        if self.all || self.selector.is_some() || !self.cluster.is_empty() {
+        let has_selector = self.selector.is_some();
+        if self.all || has_selector || !self.cluster.is_empty() {
             let labels = self.selector.unwrap_or_default();
             policy.selector = ClusterChoice { ids: self.cluster, labels }.to_selector();
+        }
+        let ClusterChoice { ids, labels } = ClusterChoice::of(&policy.selector);
+        let given = has_selector.then_some(labels.as_str());
+        let conditions = self.attributes.conditions();
+        if !conditions.is_empty()
+            && let Some(labels) = labels::selector(&conditions, given, &labels)
+        {
+            policy.selector = ClusterChoice { ids, labels }.to_selector();
         }
         policy.description = self.description.unwrap_or(policy.description);
         policy.project = self.project.unwrap_or(policy.project);

@@ -10,6 +10,7 @@ use muster_text::{file_name, go_duration};
 
 use super::Severity;
 use super::credentials::CredentialFlags;
+use crate::arguments::labels::{self, LabelFlag, TierFlag};
 use crate::output::Failure;
 
 #[derive(Debug, Args)]
@@ -28,6 +29,10 @@ pub(super) struct Settings {
     /// The keys `region` and `tier` are the attributes.
     #[arg(short = 'l', long)]
     selector: Option<String>,
+    #[command(flatten)]
+    tiers: TierFlag,
+    #[command(flatten)]
+    labels: LabelFlag,
     /// Time between reminders of critical incidents that are not acknowledged; `0` = none. By default
     /// `1h` for `slack`, `teams` and `email`, and none for `webhook`.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
@@ -77,10 +82,13 @@ impl Settings {
             severity.name().clone_into(&mut receiver.min_severity);
         }
         let stored = ClusterChoice::of(&receiver.selector);
-        if self.cluster.is_some() || self.selector.is_some() {
+        let mut conditions = self.labels.conditions();
+        conditions.extend(self.tiers.condition());
+        let selector = labels::selector(&conditions, self.selector.as_deref(), &stored.labels);
+        if self.cluster.is_some() || selector.is_some() {
             let ids = self.cluster.map_or(stored.ids, without_empty);
             receiver.selector =
-                ClusterChoice { ids, labels: self.selector.unwrap_or(stored.labels) }.to_selector();
+                ClusterChoice { ids, labels: selector.unwrap_or(stored.labels) }.to_selector();
         }
         receiver.regions = self.region.unwrap_or(receiver.regions);
         receiver.email_from = self.from.unwrap_or(receiver.email_from);

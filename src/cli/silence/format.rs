@@ -263,8 +263,8 @@ mod tests {
             7 of 7 clusters are in maintenance
 
             Planned:
-            NAME     CLUSTERS   NEXT START                            FOR     SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
-            nightly  region=eu  2021-05-22T02:00:00+02:00 (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release  -       yes
+            NAME     CLUSTERS   NEXT START                       FOR     SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
+            nightly  region=eu  2021-05-22T00:00:00Z (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release  -       yes
         "#]]
         .assert_eq(&tables(&entries, &summary));
         let json = output::to_json(Silences { entries, summary }.json());

@@ -77,6 +77,7 @@ struct Source {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("from", |flag| flag.required(false).default_value("").hide_default_value(true)))]
 pub(crate) struct Verify {
     /// Name of the backup, or `latest`: the latest one of each group that no restore has replaced.
     #[arg(value_name = "BACKUP", default_value = LATEST, conflicts_with = "all")]
@@ -355,6 +356,9 @@ struct Defect {
 impl Verify {
     async fn run(self) -> Result<(), Failure> {
         let source = &self.source;
+        if source.from.is_empty() {
+            return Err(Failure::new("the destination of the backups is missing").cause("this command reads them itself, and a server never hands out its backup key or its storage credentials").hint("add --from with the destination that muster backup list names, and --backup-key-file").hint("muster backup create makes the server write and verify a new backup").exit(Exit::Usage));
+        }
         let data_key = self.data_key.read()?;
         let keys = self.keys.read()?;
         let (store, backups) = source.list().await?;

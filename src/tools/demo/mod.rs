@@ -170,7 +170,7 @@ impl Demo {
             management.prepare(&example_fleet::OTHERS),
         );
         incident.unwrap_or_else(report);
-        enrolled.unwrap_or_else(report);
+        enrolled?;
 
         // Clusters without an agent would make every lock and every access review incomplete.
         if self.members.is_none() {

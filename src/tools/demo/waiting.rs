@@ -44,13 +44,37 @@ pub(super) async fn retry<T, F>(what: &str, step: impl Fn() -> F) -> Result<T, F
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    for _ in 1..ATTEMPTS {
-        if let Ok(result) = wait_for(what, step()).await {
-            return Ok(result);
+    let attempts = async {
+        let mut failures = 0;
+        loop {
+            let failure = match step().await {
+                Ok(result) => return Ok(result),
+                Err(failure) => failure,
+            };
+            if !is_from_slowness(&failure) {
+                failures += 1;
+            }
+            if failures == ATTEMPTS {
+                return Err(failure);
+            }
+            sleep(ATTEMPT_PAUSE).await;
         }
-        sleep(ATTEMPT_PAUSE).await;
-    }
-    wait_for(what, step()).await
+    };
+    wait_for(what, attempts).await
+}
+
+/// The steps are child processes and HTTP requests, so only the text shows the cause.
+fn is_from_slowness(failure: &Failure) -> bool {
+    let signs = [
+        "unavailable",
+        "deadlineexceeded",
+        "timed out",
+        "timeout",
+        "no leader",
+        "too many requests",
+    ];
+    let text = format!("{failure:?}").to_lowercase();
+    signs.iter().any(|sign| text.contains(sign))
 }
 
 #[cfg(test)]

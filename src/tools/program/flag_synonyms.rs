@@ -58,6 +58,45 @@ pub(super) fn add(command: Command, path: &str) -> Command {
 mod tests {
     use crate::program::definitions;
 
+    /// The flags that a command lacks, although it has another one of the four.
+#[rustfmt::skip]
+const EXCEPTIONS: [(&str, &str); 7] = [
+        // Records and events have no labels, and their servers filter only by the ID.
+        ("audit list", "region tier label"),
+        ("cluster events", "region tier label"),
+        // These are about single clusters, or about one region.
+        ("cluster describe", "region tier label"),
+        ("cluster outage", "cluster tier label"),
+        ("silence delete", "region tier label"),
+        ("silence end", "region tier label"),
+        // `cluster describe` shows one cluster.
+        ("cluster list", "cluster"),
+    ];
+
+    #[test]
+    fn a_daily_command_has_all_flags_for_clusters_or_none() {
+        const FLAGS: [&str; 4] = ["cluster", "region", "tier", "label"];
+        let mut program = definitions();
+        program.build();
+        for noun in ["access", "audit", "cluster", "incident", "policy", "receiver", "silence"] {
+            for verb in program
+                .find_subcommand(noun)
+                .unwrap()
+                .get_subcommands()
+                .filter(|it| !it.is_hide_set())
+            {
+                let names = verb
+                    .get_arguments()
+                    .flat_map(|it| it.get_all_aliases().into_iter().flatten().chain(it.get_long()));
+                let names: Vec<_> = names.collect();
+                let lacking: Vec<_> = FLAGS.into_iter().filter(|it| !names.contains(it)).collect();
+                let path = format!("{noun} {}", verb.get_name());
+                let is_known = EXCEPTIONS.contains(&(&path, &lacking.join(" ")));
+                assert!(lacking.is_empty() || lacking == FLAGS || is_known, "{path}: {lacking:?}");
+            }
+        }
+    }
+
     #[test]
     fn the_usual_names_of_flags_are_accepted() {
         let line = "muster silence create a --from 22:00 --duration 2h --comment upgrade";

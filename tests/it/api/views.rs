@@ -110,7 +110,7 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
     assert!(positions.is_sorted(), "{status}");
     assert!(ok(&cli, "cluster list --sort urgency -o name").ends_with("recovered\nlocalhost\n"));
     let overview = page("");
-    for text in ["4 down, 4 in production", "confirmed is down", "silent is unknown"] {
+    for text in ["4 down and ", "production clusters.", "confirmed is down", "silent is unknown"] {
         assert!(overview.contains(text), "{text}: {overview}");
     }
 
@@ -121,11 +121,14 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
 
         assert!(status.contains(&format!("{id} is {summary}")), "{status}");
         assert!(page("").contains(&format!("{id}<small>{summary}")), "{id}");
-        for list in [
-            ok(&cli, &format!("cluster list --state {liveness} --prefix {id}")),
-            page(&format!("/clusters?state={liveness}&text={id}")),
-        ] {
-            assert!(list.contains(summary) && list.contains(cause), "{id}: {list}");
+        let list = ok(&cli, &format!("cluster list --state {liveness} --prefix {id}"));
+        assert!(list.contains(summary) && list.contains(cause), "{id}: {list}");
+
+        // A row of the console has the state and its age. The cause is on the cluster's page.
+        let list = page(&format!("/clusters?state={liveness}&text={id}"));
+        let row = between(&list, "<tbody>\n", '\n');
+        for word in summary.split([' ', ':']) {
+            assert!(row.contains(word), "{id} lacks {word}: {row}");
         }
 
         let mut views =

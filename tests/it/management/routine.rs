@@ -146,3 +146,20 @@ async fn a_rotation_in_files_never_keeps_the_wrong_token() {
     assert_eq!(statuses(), [200, 200]);
     assert_eq!(apply(&new, "{file: token}"), [401, 200]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_flags_for_attributes_set_and_select_them() {
+    let admin = Administrator::start().await;
+    for id in ["a", "b"] {
+        admin.ok(&format!("license add-cluster --id {id} --address grpc://127.0.0.1:1"));
+    }
+    admin.ok("cluster update a --region eu --tier test --label team=hr --yes");
+    assert!(admin.run("cluster update b --region EU --yes").err.contains("only in case"));
+    assert_eq!(admin.ok("cluster list --label team=hr -o name"), "a\n");
+    assert_eq!(admin.json("silence create s --tier test --for 1h --yes")["clusters"], 1);
+
+    admin.ok("policy create p --tier test --label team=hr --group g --role repoReader --yes");
+    admin.ok("policy update p --tier production --yes");
+    assert!(admin.ok("policy describe p").contains("tier=production,team=hr"));
+    admin.fails("backup verify latest", 2, "never hands out");
+}

@@ -16,7 +16,7 @@ use muster_views::fleet::{
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
-use super::cluster_condition::{condition, heading};
+use super::cluster_condition::condition;
 use super::first_steps::FirstSteps;
 use super::own_registration::is_own;
 use super::{Choice, PAGE_SIZE, Tab, choices};
@@ -220,13 +220,22 @@ impl Row {
     fn new(context: &RequestContext, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
         let condition = condition(context, cluster);
         let has_problem = cluster.liveness() != Liveness::Up || cluster.recovered;
-        let reason = format!("{}. {}", heading(&condition.line()), sentence(&condition.cause));
+        // The badge names the state and the component, and the cluster's page has the whole error.
+        let line = condition.line();
+        let down = format!("down: {} ", cluster.component);
+        let reason = line.trim_start_matches(&down).trim_start_matches("unknown: ").to_owned();
+        let is_news = |flag: &&str| {
+            !has_problem || !["muted", "in maintenance", "no incident"].contains(flag)
+        };
         Row {
             id: cluster.id.clone(),
             url: cluster_url(&cluster.id),
             state: Badge::of_cluster(cluster),
             reason: if has_problem { reason } else { String::new() },
-            flags: further_flags(cluster).map(str::to_owned).collect(),
+            flags: further_flags(cluster)
+                .filter(is_news)
+                .map(|flag| flag.replace("muted", "silenced"))
+                .collect(),
             region: or_dash(&cluster.region),
             tier: or_dash(&cluster.tier),
             labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),

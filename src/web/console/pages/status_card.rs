@@ -100,19 +100,23 @@ impl StatusCard {
                 (Tone::Good, format!("{} up", count(all(Liveness::Up), "cluster")))
             }
             Some(liveness) => {
-                let text = format!("{} {}", number(all(liveness)), liveness_name(liveness));
-                if counts.iter().any(|it| is_watched(it, liveness) && it.tier == PRODUCTION) {
-                    let critical = count_where(counts, |it| {
-                        it.liveness() == liveness && it.tier == PRODUCTION
-                    });
-                    (Tone::Bad, format!("{text}, {} in production", number(critical)))
-                } else {
-                    (Badge::of_liveness(liveness).tone, text)
-                }
+                let troubled =
+                    [Liveness::Down, Liveness::Unknown].into_iter().filter(|it| all(*it) > 0);
+                let parts: Vec<_> = troubled
+                    .map(|it| format!("{} {}", number(all(it)), liveness_name(it)))
+                    .collect();
+                let is_critical =
+                    counts.iter().any(|it| is_watched(it, liveness) && it.tier == PRODUCTION);
+                (
+                    if is_critical { Tone::Bad } else { Badge::of_liveness(liveness).tone },
+                    parts.join(" and "),
+                )
             }
         };
 
-        let others = livenesses.filter(|liveness| Some(*liveness) != worst);
+        let has_trouble = worst.is_some_and(|it| it != Liveness::Up);
+        let others = livenesses
+            .filter(|it| if has_trouble { *it == Liveness::Up } else { Some(*it) != worst });
         let others = others.map(|liveness| (all(liveness), liveness_name(liveness)));
         let others = others.filter(|(clusters, _)| *clusters > 0);
         let others: Vec<_> =
@@ -122,6 +126,12 @@ impl StatusCard {
             [] => format!("{} in all.", count(summary.total, "cluster")),
             others => sentence(&others.join(", ")),
         };
+        let in_production =
+            count_where(counts, |it| it.liveness() != Liveness::Up && it.tier == PRODUCTION);
+        if has_trouble && in_production > 0 {
+            detail =
+                format!("That includes {}. {detail}", count(in_production, "production cluster"));
+        }
         let silenced = count_where(counts, |it| it.silenced && !it.is_new);
         if silenced > 0 {
             detail = format!("{detail} Silences cover {}.", count(silenced, "outage"));
