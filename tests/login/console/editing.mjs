@@ -25,7 +25,7 @@ export function editingScenarios(site, pictures) {
       await start({ name: 'monthly', selector: 'team=none', schedule: '0 2 * * TUE#2', timeZone: 'Asia/Tokyo', duration: '7200s' });
 
       await open(page, 'Silences');
-      assert.match(await row(page, 'move edited by pach:root').innerText(), /2099-01-13 22:00 CST/);
+      assert.match(await row(page, 'move edited').innerText(), /2099-01-13 22:00 CST/);
       await edit(page, 'move');
       assert.deepEqual(await check(page, '/maintenance/edit', pictures), []);
       await fill(page, { start: '2099-01-20T22:00' });

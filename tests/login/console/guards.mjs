@@ -75,11 +75,14 @@ export function guardScenarios(site) {
 
     async 'console: the menu has only pages that the role may see'() {
       for (const [role, wanted] of [['pachdLogReader', 'Audit log'], ['idpAdmin', 'Sign-in'], ['accessViewer', 'People'], ['licenseAdmin', 'Clusters']]) {
-        const firstPage = ['licenseAdmin', 'accessViewer'].includes(role) ? 'Overview' : 'Not allowed';
+        const firstPage = ['licenseAdmin', 'accessViewer'].includes(role) ? 'Overview' : 'Your clusters';
         await site.visit({ scripts: false, token: await site.addRobot(`menu-${role}`, role), firstPage }, async (page) => {
           const links = page.locator('nav[aria-label=Pages] a');
           assert.ok((await links.allTextContents()).includes(wanted), role);
-          if (firstPage !== 'Overview') await page.locator('main').getByRole('link', { name: wanted }).waitFor();
+          if (firstPage !== 'Overview') {
+            await page.goto(`${site.url}/clusters`);
+            await page.locator('main').getByRole('link', { name: wanted }).waitFor();
+          }
           for (const url of await links.evaluateAll((all) => all.map((one) => one.href))) {
             assert.equal((await page.goto(url)).status(), 200, `${role} ${url}`);
           }
