@@ -55,7 +55,8 @@ impl<'a> Turns<'a> {
         &self,
         rollout: &TakeRestartLeaseRequest,
     ) -> Result<RestartLease, String> {
-        if let Some(lease) = self.held_rollout()
+        // A rollout also waits for another release's voter to return, as its first pod would be a second loss.
+        if let Some(lease) = self.held_lease()
             && let Some(holder) = self.holder()
             && holder != rollout.holder
             && !lease.replicas.iter().any(|name| rollout.replicas.contains(name))
@@ -289,6 +290,21 @@ mod tests {
             );
             assert!(turns.lease_for_rollout(&request("eu", "new")).is_ok(), "{situation}");
         }
+    }
+
+    #[test]
+    fn a_rollout_waits_for_a_restarting_voter_of_another_release() {
+        let turn =
+            Turns::new(None, &group([OLD; 5]), LogTime::NEVER).lease_for_stop("us-0").unwrap();
+        let group = group([OLD, OLD, DOWN, OLD, OLD]);
+        let rollout = |release, seconds| {
+            Turns::new(Some(&turn), &group, LogTime::from_seconds(seconds))
+                .lease_for_rollout(&request(release, "new"))
+        };
+
+        assert_eq!(rollout("eu", 60).unwrap_err(), "us-0 holds the restart lease");
+        assert!(rollout("us", 60).is_ok());
+        assert!(rollout("eu", 601).is_ok());
     }
 
     #[test]
