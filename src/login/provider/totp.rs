@@ -256,7 +256,7 @@ impl Provider {
         browser: &BrowserContext,
     ) -> Result<Option<CodeRefusal>, LoginError> {
         let new_key = checked.new_key();
-        let step = new_key.step_of(code, self.device_time());
+        let step = self.step_of(&new_key, code, checked.view.now);
         // The page shows the key, so there is nothing to guess and nothing to count.
         if step.is_none() {
             return Ok(Some(CodeRefusal::Wrong));
@@ -280,7 +280,7 @@ impl Provider {
         }
 
         let stored_key = TotpKey::decrypt(&enrollment.secret_sealed, self.data_key()?)?;
-        let step = stored_key.step_of(code, self.device_time());
+        let step = self.step_of(&stored_key, code, checked.view.now);
         let attempt = Some(checked.attempt(step));
         let command = RecordTotpAttempt { attempt, enrollment_id: enrollment.id.clone() };
         match self.execute(command, &browser.origin, browser.deadline).await {
@@ -295,9 +295,11 @@ impl Provider {
         }
     }
 
-    /// The seconds that a device should have. The time of the group lags behind after a suspension.
-    fn device_time(&self) -> u64 {
-        LogTime::from_micros(self.0.server.replica.real_time().0).as_seconds()
+    /// The time step of a correct code. If the group's time lags behind the clocks, either the hosts
+    /// were suspended or their clocks have jumped. The server cannot tell which, so it accepts both times.
+    fn step_of(&self, key: &TotpKey, code: &str, group_time: LogTime) -> Option<u64> {
+        let clock_time = LogTime::from_micros(self.0.server.replica.real_time().0);
+        [clock_time, group_time].into_iter().find_map(|time| key.step_of(code, time.as_seconds()))
     }
 
     /// The local state could lack an enrollment or a reset.
