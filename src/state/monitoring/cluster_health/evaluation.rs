@@ -32,7 +32,7 @@ const UNOBSERVED_PERIODS: u64 = 15;
 /// A cluster without an agent is restarting if it sends this many times more heartbeats than expected.
 const RESTART_FACTOR: u64 = 6;
 
-/// The health that a cluster should have. [`ClusterHealth`](crate::fleet::health::record::ClusterHealth) stores
+/// The health that a cluster should have. [`ClusterHealth`] stores
 /// it, and explains the fields that both have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
