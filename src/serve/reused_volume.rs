@@ -27,7 +27,7 @@ impl PodVolume {
 
     /// Waits until a leader confirms the state of this replica, which it does only for members.
     pub(super) async fn note_membership(self, reader: Reader) {
-        while reader.max_age().is_none() {
+        while !reader.has_caught_up() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if let Err(error) = fs::write(self.data.join(MEMBER_FILE), &self.pod_uid) {

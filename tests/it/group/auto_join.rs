@@ -109,6 +109,33 @@ async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
     replicas.wait_replica_ready(3);
 }
 
+#[tokio::test]
+async fn a_new_pod_is_no_member_until_a_leader_has_confirmed_it() {
+    let mut replicas = Replicas::prepare(4, Setup::default());
+    let launch = |replicas: &mut Replicas, at: usize, pod: &str| {
+        let mut command = auto_join(replicas, replicas.command(at), 0, TOKEN);
+        replicas.launch_command(at, command.args(["--pod-uid", pod]));
+    };
+    (0..4).for_each(|at| launch(&mut replicas, at, "first"));
+    replicas.wait_ready();
+    replicas.client(3).activate(&code()).await.unwrap();
+    let data = replicas.data_folder(3);
+    wait::until("the UID", || fs::read(data.join("pod")).ok().filter(|uid| uid == b"first"));
+
+    // The volume does not know of its removal, and no peer can tell it at first.
+    replicas.terminate(3);
+    Operator::new(&replicas).ok(&["remove", "r3"]);
+    (0..3).for_each(|at| replicas.kill(at));
+    launch(&mut replicas, 3, "second");
+    wait::until("the start without peers", || {
+        (replicas.log_text(3).matches("serving grpc").count() == 2).then_some(())
+    });
+
+    (0..3).for_each(|at| launch(&mut replicas, at, "first"));
+    assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
+    assert!(data.with_added_extension("removed").join("identity").exists());
+}
+
 fn launch_member(replicas: &mut Replicas, at: usize) {
     let mut command = auto_join(replicas, replicas.command(at), (at + 1) % 3, TOKEN);
     replicas.launch_command(at, &mut command);
