@@ -177,17 +177,46 @@ impl EventLog {
 
 /// Whether the subject of this kind of events is a cluster.
 pub fn is_about_cluster(kind: FleetEventKind) -> bool {
-    (FleetEventKind::ClusterRegistered..FleetEventKind::MaintenanceStarted).contains(&kind)
-        || kind == FleetEventKind::ClusterProbeWarning
-        || kind == FleetEventKind::ClusterDown
+    use FleetEventKind as Event;
+    matches!(
+        kind,
+        Event::ClusterRegistered
+            | Event::ClusterSilent
+            | Event::ClusterFirstHeartbeat
+            | Event::ClusterLate
+            | Event::ClusterMissing
+            | Event::ClusterLost
+            | Event::ClusterRecovered
+            | Event::ClusterFlappingStarted
+            | Event::ClusterFlappingEnded
+            | Event::ClusterVersionChanged
+            | Event::ClusterAuthChanged
+            | Event::ClusterSecretRejected
+            | Event::ClusterUpdated
+            | Event::ClusterDeleted
+            | Event::UnknownClusterHeartbeat
+            | Event::MaintenanceOverrun
+            | Event::ClusterUnobserved
+            | Event::ClusterRestarting
+            | Event::ClusterUnprotected
+            | Event::ClusterProbeWarning
+            | Event::ClusterDown
+    )
+}
+
+/// Whether the event acknowledges or resolves an incident about a cluster. These two kinds serve all
+/// incidents, and have the name of the problem's kind in `previous`.
+fn is_about_cluster_incident(event: &FleetEvent) -> bool {
+    let is_about_incident = matches!(
+        event.kind(),
+        FleetEventKind::IncidentAcknowledged | FleetEventKind::IncidentResolved
+    );
+    is_about_incident && event.previous.starts_with("Cluster")
 }
 
 /// The ID of the cluster that an event is about.
 pub fn cluster_of(event: &FleetEvent) -> Option<&str> {
-    // An acknowledgement or a general resolution has the type of its problem in `previous`.
-    let is_cluster = is_about_cluster(event.kind())
-        || (event.kind() >= FleetEventKind::IncidentAcknowledged
-            && event.previous.starts_with("Cluster"));
+    let is_cluster = is_about_cluster(event.kind()) || is_about_cluster_incident(event);
     is_cluster.then_some(event.subject.as_str())
 }
 

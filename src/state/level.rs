@@ -19,6 +19,7 @@ pub const HOW_TO_RAISE: &str =
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
+    // Level 2
     /// The audit log aggregates repeated commands that change nothing or that need no role.
     AggregatedRepetitions,
     /// When there are too many logins, a new one replaces the oldest unfinished login of the
@@ -35,6 +36,8 @@ pub enum Feature {
     VisibleNames,
     /// The health of clusters is evaluated.
     FleetMonitoring,
+
+    // Level 3
     /// Revoking the tokens of a user also ends their grants.
     RevokedGrants,
     /// Only an interrupted activation can be repeated; a completed one is never changed silently.
@@ -54,10 +57,13 @@ pub enum Feature {
     CentralManagement,
     /// The role `fleetViewer` can be bound.
     FleetViewer,
-    /// Users have accounts, which locks follow and which order their claims. All commands that end
-    /// access use `end_access`.
+
+    // Level 4
+    /// Users have accounts. A lock covers the accounts of its user, and an account keeps only its
+    /// newest claims. All commands that end access use `end_access`.
     Accounts,
-    /// Managed clusters have conditions, which expire, and enrolling gives a lesser role nothing.
+    /// Managed clusters have conditions, which expire. An enrollment cannot take over a cluster or
+    /// an ID without the permission for that.
     Conditions,
     /// A repeated request for a token replaces the token of the first one.
     RepeatedTokenRequests,
@@ -68,6 +74,8 @@ pub enum Feature {
     ExactDowntimes,
     /// A change of a policy can leave agents the policies that a restore has lost.
     KeptPolicies,
+
+    // Level 5
     /// Problems of replicas are incidents, and replicas compare their states.
     ReplicaProblems,
     /// Mail that was skipped for a refused recipient is repeated once it may be accepted.
@@ -88,6 +96,8 @@ pub enum Feature {
     ComposedEmoji,
     /// Access follows the directories of connectors, through LDAP and SCIM.
     Directories,
+
+    // Level 6
     /// A rotation of the root token also revokes the token in the replicas' file.
     RetiredRootToken,
     /// Volumes that have gone back in time count as a restore.
@@ -102,13 +112,15 @@ pub enum Feature {
     SuspendedTokens,
     /// Agents report who has access to their clusters, and the role `accessViewer` can be bound.
     AccessReports,
-    /// Directories follow users without an account, new addresses and lagging servers. The brake holds
-    /// each reason by itself, and a group ends at all accounts of a person.
+    /// Directories follow users without an account, new addresses and lagging servers. Mass
+    /// removals need an approval for each reason, and a group is removed from all accounts of a person.
     DirectoryCoverage,
     /// A policy can have an end, and jobs sign in with the tokens of their platforms.
     ExpiringAccess,
     /// The logins of a deleted client or connector end in batches.
     OrphanedLogins,
+
+    // Level 7
     /// The results of probes are stored, their warnings open incidents, and downtimes have a cause.
     Probes,
     /// Users without an account are signed out once. SCIM ignores secondary addresses, accounts record
@@ -118,6 +130,8 @@ pub enum Feature {
     PlannedRestarts,
     /// The audit log has the runs of jobs, and accounts have the reason of a refused login.
     LoginDetails,
+
+    // Level 8
     /// Each cluster is up, down or unknown, and its incident and its availability follow from that.
     Timelines,
     /// Administrative changes have their own share of the audit log, and the availability of deleted
@@ -131,6 +145,8 @@ pub enum Feature {
     ConditionalChanges,
     /// The selectors of policies and receivers can name clusters by their IDs.
     NamedClusters,
+
+    // Level 9
     /// Only elapsed downtime pages, an incident ends after three good minutes, a relapse repeats its
     /// page, and a disruption depends on the duration and the tiers.
     ElapsedDowntime,
@@ -142,13 +158,15 @@ pub enum Feature {
     IndependentSilences,
     /// A connector can require a one-time code after the password.
     OneTimeCodes,
+
+    // Level 10
     /// The restart lease of a rollout has the revision of its pods, and allows longer pauses.
     RolloutRevisions,
     /// A past end of the maintenance ends all of the caller's own maintenances of a cluster.
     OwnSilencesEnd,
     /// A repeated request is recognized before it is planned, and gets its first response.
     PlannedRequests,
-    /// An outage lasts from when its cluster last worked, and a restart of Muster is none.
+    /// An outage lasts from when its cluster last worked. A restart of Muster is no outage of a cluster.
     WholeOutages,
     /// After a silence, only a new failed heartbeat pages.
     FreshEvidence,

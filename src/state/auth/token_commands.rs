@@ -95,8 +95,11 @@ impl ReplicatedCommand for RevokeToken {
 }
 
 /// How many tokens the revoking log entry itself deletes; `ForgetRevokedTokens` deletes the rest.
-/// Zero is returned unchanged, and makes `AuthTokens::revoke_subject` delete all of them.
+/// A request for 0 means all of them.
 pub(crate) fn deleted_at_once(requested: u32) -> usize {
+    if requested == 0 {
+        return usize::MAX;
+    }
     usize::try_from(requested).unwrap_or(limits::DELETED_PER_ENTRY_MAX)
 }
 
@@ -154,6 +157,7 @@ impl ReplicatedCommand for RotateRootToken {
         let auth = &mut state.auth;
         let digest = secret::read("token_digest", &self.token_digest)?;
 
+        // A revoked token that awaits its deletion is no root token, but still takes its digest.
         let is_root_token =
             auth.tokens.get(&digest).is_some_and(|token| *token.subject == *principal::ROOT);
         if !is_root_token && auth.tokens.get_stored(&digest).is_some() {

@@ -309,13 +309,13 @@ impl AuthTokens {
     }
 
     /// Revokes all tokens of a subject that were issued before an index, and returns their number.
-    /// `at_once` of them are deleted now (0 = all), the remaining ones later.
+    /// `at_once` of them are deleted now, the remaining ones later.
     pub(crate) fn revoke_subject(&mut self, subject: &str, before: u64, at_once: usize) -> u64 {
         let Some((subject, count)) = self.remove_count(subject) else {
             return 0;
         };
         // A revocation must not fail. Beyond the limit, all tokens are deleted by the same entry.
-        let deletes_all = at_once == 0 || !self.subject_revocations.is_within_limit(&subject);
+        let deletes_all = !self.subject_revocations.is_within_limit(&subject);
         self.subject_revocations.revoke(Arc::clone(&subject), before, count);
         self.delete_revoked_of(subject, if deletes_all { usize::MAX } else { at_once });
         u64::try_from(count).unwrap_or(u64::MAX)

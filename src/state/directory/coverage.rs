@@ -108,7 +108,8 @@ impl DirectoryView<'_> {
         gaps
     }
 
-    /// All gaps, the faults first.
+    /// The gaps that follow from the state, the faults first. The directory actor adds outstanding
+    /// sign-outs.
     pub fn directory_gaps(
         self,
         connector: &str,
@@ -143,6 +144,12 @@ impl DirectoryView<'_> {
         addresses.map(|address| address.email.clone()).collect()
     }
 
+    /// The revision of a user is the time of the last change.
+    fn last_change_of(self, user: &UserName) -> LogTime {
+        let records = self.management.users().spellings(user.principal());
+        LogTime::from_micros(records.iter().map(|it| it.revision).max().unwrap_or(0))
+    }
+
     /// The memberships that clusters report and no account has. A directory can take only those
     /// groups from an account that the account has.
     fn unknown_memberships(
@@ -151,15 +158,12 @@ impl DirectoryView<'_> {
         reported: &Reported,
         now: LogTime,
     ) -> BTreeSet<String> {
-        let followed = self.accounts().accounts_at(connector).filter(|it| self.keeps_access(it));
+        let with_access = self.accounts().accounts_at(connector).filter(|it| self.keeps_access(it));
         let mut memberships = BTreeSet::new();
-        for email in followed.flat_map(held_addresses).map(|address| &address.email) {
+        for email in with_access.flat_map(held_addresses).map(|address| &address.email) {
             let user = UserName::of_address(email);
-            // The revision of a user is the time of the last change.
-            let records = self.management.users().spellings(user.principal());
-            let changed =
-                LogTime::from_micros(records.iter().map(|it| it.revision).max().unwrap_or(0));
-            if now < changed + REPORT_AGE_MAX {
+            // The reports of the clusters may be older than a recent change.
+            if now < self.last_change_of(&user) + REPORT_AGE_MAX {
                 continue;
             }
 

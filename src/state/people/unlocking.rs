@@ -91,7 +91,7 @@ impl PeopleHandler<'_> {
         let matching_locks = self.management.locks.of_address(name);
         let locks: BTreeMap<_, _> =
             matching_locks.map(|lock| (lock.revision, lock.clone())).collect();
-        let Some(locked) = locks.values().map(UserLock::locked).max() else {
+        let Some(locked_at) = locks.values().map(UserLock::locked).max() else {
             return Err(invalid("user", "no lock refuses this address"));
         };
         if locks.values().any(|lock| lock.accounts.is_empty()) {
@@ -104,16 +104,16 @@ impl PeopleHandler<'_> {
         self.management.locks.make_room()?;
 
         for lock in locks.into_values() {
-            self.remove_address_from_lock(lock, name, locked);
+            self.remove_address_from_lock(lock, name, locked_at);
         }
         // An agent that was offline for the whole lock must still revoke the former owner's tokens.
-        self.sign_out_of_clusters(name, locked, "the address has a new owner");
+        self.sign_out_of_clusters(name, locked_at, "the address has a new owner");
         Ok(())
     }
 
     /// Takes the address in `name` from a lock and from the accounts of that lock, and publishes
-    /// the lock. `locked` is the start of the newest lock of this address.
-    fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked: LogTime) {
+    /// the lock. `locked_at` is the start of the newest lock of this address.
+    fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked_at: LogTime) {
         let email = UserName::without_prefix(name);
         self.take_address(&lock.accounts, email);
         lock.spellings.retain(|spelling| !UserName::are_same(spelling, name));
@@ -123,8 +123,9 @@ impl PeopleHandler<'_> {
         if UserName::are_same(&lock.user, name) {
             let freed_name =
                 std::mem::replace(&mut lock.user, self.people().name_for_former_owner(email));
-            let lock = UserLock { user: freed_name, is_unlocked: true, ..UserLock::default() };
-            self.publish_lock(lock.with_locked(locked));
+            let ended_lock =
+                UserLock { user: freed_name, is_unlocked: true, ..UserLock::default() };
+            self.publish_lock(ended_lock.with_locked(locked_at));
         }
         self.publish_lock(lock);
     }

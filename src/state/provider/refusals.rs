@@ -43,14 +43,17 @@ impl ReplicatedCommand for RecordRefusal {
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
-        state
-            .directory_handler()
-            .extend_lock(&UserName::of_address(&self.email).into_principal(), key.to_id());
+        // A locked person may have come with another account, which the lock must then cover, too.
+        let user = UserName::of_address(&self.email).into_principal();
+        state.directory_handler().extend_lock(&user, key.to_id());
 
         let mut account = state.accounts().account_or_new(key);
+        // A locked account may have come with a new address. It is stored so that an operator
+        // who asks about that address finds the lock.
         if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
             account.refused_address.clone_from(&self.email);
         }
+
         let emails = account.addresses.iter().map(|address| &address.email).chain([&self.email]);
         state.people_handler().expire_sessions(key, emails);
 

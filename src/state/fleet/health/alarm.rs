@@ -1,4 +1,5 @@
-//! The stored alarm of a cluster. Its incident is open for as long as it has one.
+//! The stored alarm of a cluster. An alarm means that a trouble has lasted long enough for an
+//! incident, which is open unless a silence holds it back.
 
 use muster_log::{self as log, Severity};
 use muster_types::component::Component;
@@ -34,6 +35,7 @@ impl Trouble {
         }
     }
 
+    /// Whether both can stand for the same failure.
     pub(crate) fn resembles(self, other: Trouble) -> bool {
         match other {
             Trouble::Absence => self == Trouble::Absence,
@@ -41,6 +43,7 @@ impl Trouble {
         }
     }
 
+    /// Whether this is a failure of the component, of a part of it, or of something that includes it.
     pub(crate) fn may_be(self, component: Component) -> bool {
         matches!(self, Trouble::Down(own) if own.may_be(component))
     }
@@ -63,7 +66,7 @@ pub(crate) struct Alarm {
     /// The last trouble that has lasted long enough.
     pub(crate) trouble: Trouble,
     pub(crate) stage: Stage,
-    /// The alarm has an incident, because no silence holds it back.
+    /// No silence holds the alarm back, so it has an incident.
     pub(crate) is_watched: bool,
     /// The cluster has been up since its outage was last confirmed.
     pub(crate) has_recovered: bool,
@@ -144,7 +147,7 @@ impl ClusterHealth {
         }
     }
 
-    /// When the last urgent alarm ended. Everybody knows about the trouble before that.
+    /// When the last urgent alarm ended. Downtime before that has been notified already.
     pub(crate) fn alarm_ended(&self) -> LogTime {
         self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.alarm_ended)
     }

@@ -23,14 +23,16 @@ impl Evaluator<'_> {
             return self.is_absent_at_level_7(cluster, now);
         }
 
-        // Such a cluster counts as down even without heartbeats.
+        // While pachd's secret is rejected, the liveness is down with or without heartbeats, so it
+        // cannot show their absence.
         if cluster.health.is_locked_out() {
             return self.report_absence(cluster).status(now) >= Status::Late;
         }
         self.liveness(cluster, now).is_unknown()
     }
 
-    /// The last problem of an agent that has fallen silent may be over.
+    /// Whether the cluster is known to have a problem now. The last report of a silent agent does not
+    /// count, because its problem may be over.
     pub(crate) fn has_current_problem(self, cluster: &Cluster, now: LogTime) -> bool {
         let is_reported = !cluster.problem().is_empty() && !self.is_absent(cluster, now);
         is_reported || cluster.health.is_locked_out()
@@ -45,9 +47,10 @@ impl Evaluator<'_> {
             return Cause { kind: DowntimeCause::Problem, problem: cluster.problem().to_owned() };
         }
 
+        let is_managed = cluster.health.protection().is_some();
         let kind = if !cluster.has_agent() {
             DowntimeCause::PachdSilent
-        } else if cluster.health.protection().is_some() {
+        } else if is_managed {
             DowntimeCause::ManagingAgentSilent
         } else {
             DowntimeCause::AgentSilent
