@@ -67,7 +67,7 @@ pub fn compile(mut builder: Builder, own: &[&str], lower: &[&str]) -> Result {
 }
 
 /// Texts in the code of tonic's generator, and their replacements, which compile much faster.
-const REPLACEMENTS: [(&str, &str); 6] = [
+const REPLACEMENTS: [(&str, &str); 7] = [
     // This macro gives each method lifetime bounds, with which the compiler proves again for every
     // RPC that the whole state is `Send`.
     ("#[async_trait]", "#[muster_proto_support::trait_variant::make(Send)]"),
@@ -78,7 +78,9 @@ const REPLACEMENTS: [(&str, &str); 6] = [
         "self.inner.server_streaming(",
         "muster_proto_support::client::server_streaming(&mut self.inner, ",
     ),
-    ("grpc.unary(", "muster_proto_support::server::unary(&mut grpc, "),
+    ("grpc.unary(", "muster_proto_support::server::unary("),
+    // The previous replacement leaves `grpc` unused.
+    ("unused_variables,", "unused_variables, unused_mut,"),
     ("grpc.server_streaming(", "muster_proto_support::server::server_streaming(&mut grpc, "),
 ];
 

@@ -59,9 +59,10 @@ const OPTIONAL_TIMES: &[&str] = &[
 ];
 
 fn main() -> Result {
-    // The box keeps each command in memory small.
+    // The boxes keep each command and each heartbeat in memory small.
     let builder = builder(SECRET).bytes(".").boxed(".muster.log.v1.IssueCode.session");
     let builder = builder.boxed(".muster.log.v1.Command.planned_request");
+    let builder = builder.boxed(".muster.log.v1.Beat.report");
     let builder = builder.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
     compile(builder, &["muster/log"], &[])?;
     generate_time_fields()

@@ -5,8 +5,8 @@ use prost::bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Initial buffer size of a message, in bytes. Nearly all messages are shorter. Tonic's default of
-/// 8 KiB is more than all other memory of a heartbeat.
+/// Initial buffer size of a message, in bytes. Nearly all messages are shorter. Tonic's default is
+/// 8 KiB.
 const BUFFER_BYTES: usize = 1 << 10;
 /// Bytes of a response stream that are sent together: tonic's default.
 const YIELD_BYTES: usize = 32 << 10;

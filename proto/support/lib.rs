@@ -8,6 +8,7 @@ pub mod client;
 mod codec;
 mod masked;
 pub mod server;
+pub mod single_message;
 
 pub use trait_variant;
 

@@ -2,38 +2,37 @@
 
 use std::future::ready;
 
+use futures::TryFutureExt as _;
 use prost::Message;
 use prost::bytes::Bytes;
 use tonic::body::Body;
 use tonic::codegen::tokio_stream::StreamExt as _;
 use tonic::codegen::{Body as HttpBody, BoxFuture, BoxStream, StdError, http};
+use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Request, Response, Status};
 
 use crate::codec::{Encoded, decode, encode};
+use crate::single_message;
 
 /// Receives one message, and responds with one.
 pub fn unary<S, Q, B>(
-    grpc: &mut Grpc<Encoded>,
     mut service: S,
     request: http::Request<B>,
 ) -> impl Future<Output = http::Response<Body>>
 where
-    S: UnaryService<Q> + Send + 'static,
+    S: UnaryService<Q>,
     S::Response: Message,
-    S::Future: Send + 'static,
     Q: Message + Default,
-    B: HttpBody + Send + 'static,
-    B::Error: Into<StdError> + Send,
+    B: HttpBody<Error: Into<StdError>>,
 {
-    let method = Method(Box::new(move |request| {
-        let responding = service.call(decode_request(request)?);
-        Ok(Box::pin(async {
-            let (metadata, message, extensions) = responding.await?.into_parts();
-            Ok(Response::from_parts(metadata, encode(&message), extensions))
-        }))
-    }));
-    grpc.unary(method, request)
+    let (http::request::Parts { headers, extensions, .. }, body) = request.into_parts();
+    let call = async move {
+        let message = decode(&single_message::receive(&headers, body).await?)?;
+        let request = Request::from_parts(MetadataMap::from_headers(headers), extensions, message);
+        single_message::respond(service.call(request).await?)
+    };
+    call.unwrap_or_else(Status::into_http)
 }
 
 /// Receives one message, and responds with a stream.
@@ -51,7 +50,7 @@ where
     B: HttpBody + Send + 'static,
     B::Error: Into<StdError> + Send,
 {
-    let method = Method(Box::new(move |request| {
+    let method = StreamingMethod(Box::new(move |request| {
         let responding = service.call(decode_request(request)?);
         Ok(Box::pin(async {
             let (metadata, messages, extensions) = responding.await?.into_parts();
@@ -67,38 +66,23 @@ fn decode_request<Q: Message + Default>(request: Request<Bytes>) -> Result<Reque
     Ok(Request::from_parts(metadata, extensions, decode(&bytes)?))
 }
 
-type Responding<R> = BoxFuture<Response<R>, Status>;
+type Responding = BoxFuture<Response<BoxStream<Bytes>>, Status>;
 
 /// Fails if the request cannot be decoded.
-type Handler<R> = dyn FnMut(Request<Bytes>) -> Result<Responding<R>, Status> + Send;
+type Handler = dyn FnMut(Request<Bytes>) -> Result<Responding, Status> + Send;
 
-/// Any RPC, without the types of its messages. `R` is one encoded message, or a stream of them.
-struct Method<R>(Box<Handler<R>>);
+/// Any RPC that responds with a stream, without the types of its messages.
+struct StreamingMethod(Box<Handler>);
 
-impl<R: Send + 'static> Method<R> {
-    fn respond(&mut self, request: Request<Bytes>) -> Responding<R> {
+impl ServerStreamingService<Bytes> for StreamingMethod {
+    type Response = Bytes;
+    type ResponseStream = BoxStream<Bytes>;
+    type Future = Responding;
+
+    fn call(&mut self, request: Request<Bytes>) -> Responding {
         match (self.0)(request) {
             Ok(responding) => responding,
             Err(status) => Box::pin(ready(Err(status))),
         }
-    }
-}
-
-impl UnaryService<Bytes> for Method<Bytes> {
-    type Response = Bytes;
-    type Future = Responding<Bytes>;
-
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        self.respond(request)
-    }
-}
-
-impl ServerStreamingService<Bytes> for Method<BoxStream<Bytes>> {
-    type Response = Bytes;
-    type ResponseStream = BoxStream<Bytes>;
-    type Future = Responding<BoxStream<Bytes>>;
-
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        self.respond(request)
     }
 }

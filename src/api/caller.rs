@@ -6,7 +6,7 @@ pub(super) use muster_base::net::metadata::TOKEN;
 use muster_base::release::Release;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller};
-use muster_replica::{Call, CallOrigin, ResponseIndex, staleness};
+use muster_replica::{Call, CallOrigin, staleness};
 use muster_state::{limits, secret};
 use tokio::time::Instant;
 use tonic::Status;
@@ -35,7 +35,6 @@ impl RequestTimeout {
             deadline: Instant::now() + self.for_request(metadata),
             consistency: staleness::requested_freshness(metadata)?,
             origin: CallOrigin::default(),
-            response_index: ResponseIndex::default(),
             client_release: client_release(metadata),
         })
     }

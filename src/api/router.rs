@@ -3,29 +3,29 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
 use futures::FutureExt as _;
 use muster_actors::context::ServerContext;
 use muster_actors::context::local_api::ResponseFuture;
-use muster_replica::ResponseIndex;
 use muster_state::rpcs::{RPCS, Rpc};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::codegen::http::{HeaderName, HeaderValue, Request, Response};
 use tonic::server::NamedService;
 use tower::Service;
 
 use super::middleware::audit::AuditedRequest;
 use super::middleware::body::Bodies;
 use super::middleware::metadata_size;
-use super::middleware::rate_limit::{self, ClientAddress};
+use super::middleware::rate_limit;
 use super::middleware::request_metrics::MethodMetrics;
 use crate::middleware::{drill, expected_auth};
 
 /// The metadata key of the log index at which the response was produced.
-const LOG_INDEX: &str = "muster-log-index";
+const LOG_INDEX: HeaderName = HeaderName::from_static("muster-log-index");
 
 type Handler = Box<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>;
 
@@ -44,24 +44,39 @@ impl Services {
         self
     }
 
-    /// Names what is unknown as grpc-go does.
-    async fn call(&self, request: Request<Body>) -> Response<Body> {
-        let uri = request.uri().clone();
-        let path = uri.path().trim_start_matches('/');
-        let (name, method) = path.rsplit_once('/').unwrap_or((path, ""));
-        let Some(service) = self.0.get(name) else {
-            return Status::unimplemented(format!("unknown service {name}")).into_http();
-        };
-        let Ok(response) = service(request).await;
-        let headers = response.headers();
-        if headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "12")
-            && !headers.contains_key(Status::GRPC_MESSAGE)
-        {
-            return Status::unimplemented(format!("unknown method {method} for service {name}"))
-                .into_http();
+    /// Passes the request to its service. Names an unknown one as grpc-go does.
+    fn call(&self, request: Request<Body>) -> ResponseFuture {
+        let (name, _) = split_path(request.uri().path());
+        match self.0.get(name) {
+            Some(service) => service(request),
+            None => refuse(Status::unimplemented(format!("unknown service {name}"))),
         }
-        response
     }
+
+    /// For a path that has no row in the table of RPCs. Names an unknown method as grpc-go does.
+    async fn call_unlisted(&self, request: Request<Body>) -> Response<Body> {
+        let uri = request.uri().clone();
+        let Ok(response) = self.call(request).await;
+
+        let headers = response.headers();
+        let is_unknown = headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "12")
+            && !headers.contains_key(Status::GRPC_MESSAGE);
+        if !is_unknown {
+            return response;
+        }
+        let (name, method) = split_path(uri.path());
+        Status::unimplemented(format!("unknown method {method} for service {name}")).into_http()
+    }
+}
+
+/// The service and the method.
+fn split_path(path: &str) -> (&str, &str) {
+    let path = path.trim_start_matches('/');
+    path.rsplit_once('/').unwrap_or((path, ""))
+}
+
+fn refuse(status: Status) -> ResponseFuture {
+    Box::pin(ready(Ok(status.into_http())))
 }
 
 pub(super) struct Router {
@@ -88,45 +103,60 @@ impl Router {
     }
 
     pub(super) fn call(&'static self, mut request: Request<Body>) -> ResponseFuture {
-        match metadata_size::limit(&mut request) {
-            Ok(()) => Box::pin(self.respond(request).map(Ok)),
-            Err(status) => Box::pin(ready(Ok(status.into_http()))),
+        if let Err(status) = metadata_size::limit(&mut request) {
+            return refuse(status);
+        }
+        // The steps borrow the request, because a future has room for each copy that it passes on.
+        Box::pin(async move { Ok(self.respond(&mut request).await) })
+    }
+
+    async fn respond(&self, request: &mut Request<Body>) -> Response<Body> {
+        let started = Instant::now();
+        let rules = self.server.limits.address_rules();
+        let client = rules.client_address(request.extensions(), request.headers());
+        drop(rules);
+
+        // Reflection, whose requests are streams, has no row in the table of RPCs.
+        let Some((rpc, metrics)) = self.methods.get(request.uri().path()) else {
+            // Boxed, because it is large and rare.
+            let response = without_panic(Box::pin(self.unlisted(client, request))).await;
+            self.other_metrics.record(&response, started);
+            return response;
+        };
+
+        let response = without_panic(self.audited(rpc, client, request)).await;
+        metrics.record(&response, started);
+        response
+    }
+
+    async fn unlisted(
+        &self,
+        client: Option<IpAddr>,
+        request: &mut Request<Body>,
+    ) -> Response<Body> {
+        // Without an RPC, no token is checked, so nothing is left to charge.
+        match rate_limit::check(self.server, None, client, request.headers()) {
+            Ok(_) => self.services.call_unlisted(std::mem::take(request)).await,
+            Err(status) => status.into_http(),
         }
     }
 
-    async fn respond(&self, mut request: Request<Body>) -> Response<Body> {
-        let started = Instant::now();
-        // Reflection, whose requests are streams, has no row in the table of RPCs.
-        let (rpc, metrics) = match self.methods.get(request.uri().path()) {
-            Some((rpc, metrics)) => (Some(*rpc), metrics),
-            None => (None, &self.other_metrics),
-        };
-        let index = ResponseIndex::default();
-        request.extensions_mut().insert(index.clone());
-        let mut response = without_panic(self.audited(rpc, request)).await;
-        if let Some(index) = index.get() {
+    async fn audited(
+        &self,
+        rpc: &'static Rpc,
+        client: Option<IpAddr>,
+        request: &mut Request<Body>,
+    ) -> Response<Body> {
+        let mut audit = AuditedRequest::start(self.server, rpc, client, request);
+        let mut response = self.limited(rpc, client, request).await;
+        if let Some(index) = audit.origin().response_index() {
             let mut index = HeaderValue::from(index);
             // Keeps a value that always changes out of the tables of header compression.
             index.set_sensitive(true);
             response.headers_mut().insert(LOG_INDEX, index);
         }
-        metrics.record(&response, started);
-        response
-    }
 
-    async fn audited(
-        &self,
-        rpc: Option<&'static Rpc>,
-        mut request: Request<Body>,
-    ) -> Response<Body> {
-        let rules = self.server.limits.address_rules();
-        let client = ClientAddress(rules.client_address(request.extensions(), request.headers()));
-        request.extensions_mut().insert(client);
-        let audit = rpc.map(|rpc| AuditedRequest::start(self.server, rpc, client, &mut request));
-        let response = self.limited(rpc, client, request).await.unwrap_or_else(Status::into_http);
-        if let Some(mut audit) = audit
-            && let Some(call) = audit.finish(&response)
-        {
+        if let Some(call) = audit.finish(&response) {
             // Boxed, because it is large and rare.
             Box::pin(audit.record(call)).await;
         }
@@ -135,28 +165,31 @@ impl Router {
 
     async fn limited(
         &self,
-        rpc: Option<&'static Rpc>,
-        client: ClientAddress,
-        mut request: Request<Body>,
-    ) -> Result<Response<Body>, Status> {
-        let charge = rate_limit::check(self.server, rpc, client, request.headers())?;
-        let received = match rpc {
-            Some(rpc) => self.bodies.receive(rpc, &mut request).await,
-            None => Ok(()),
+        rpc: &'static Rpc,
+        client: Option<IpAddr>,
+        request: &mut Request<Body>,
+    ) -> Response<Body> {
+        let charge = match rate_limit::check(self.server, Some(rpc), client, request.headers()) {
+            Ok(charge) => charge,
+            Err(status) => return status.into_http(),
         };
-        let mut admitted = received.and_then(|()| drill::check(self.server, request.uri().path()));
-        if let (Ok(()), Some(rpc)) = (&admitted, rpc) {
-            admitted = expected_auth::check(self.server, rpc.path).await;
-        }
 
-        let response = match admitted {
-            Ok(()) => self.services.call(request).await,
-            Err(status) => status.into_http(),
+        let responding = match self.admit(rpc, request).await {
+            Ok(()) => self.services.call(std::mem::take(request)),
+            Err(status) => refuse(status),
         };
+        let Ok(response) = responding.await;
         if let Some(charge) = charge {
             charge.charge_failure(self.server, &response);
         }
-        Ok(response)
+        response
+    }
+
+    /// Receives the body, and checks that this replica serves the RPC at all.
+    async fn admit(&self, rpc: &Rpc, request: &mut Request<Body>) -> Result<(), Status> {
+        self.bodies.receive(rpc, request).await?;
+        drill::check(self.server, rpc.path)?;
+        expected_auth::check(self.server, rpc.path).await
     }
 }
 
@@ -201,7 +234,8 @@ mod tests {
             ("/license.API/Activate", "unknown service license.API"),
             ("/x", "unknown service x"),
         ] {
-            let response = services.call(Request::post(path).body(Body::empty()).unwrap()).await;
+            let response =
+                services.call_unlisted(Request::post(path).body(Body::empty()).unwrap()).await;
             let status = Status::from_header_map(response.headers()).unwrap();
             assert_eq!((status.code(), status.message()), (tonic::Code::Unimplemented, missing));
         }

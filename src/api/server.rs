@@ -18,6 +18,7 @@ use muster_proto::v1::notification_server::NotificationServer;
 use muster_proto::v1::provider_server::ProviderServer;
 use muster_proto::v1::replica_server::ReplicaServer;
 use muster_proto::v1::restore_server::RestoreServer;
+use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding;
 
@@ -48,9 +49,6 @@ use super::services::version::VersionService;
 use super::stream::StreamAdmission;
 use super::transport::accept::Listener;
 
-/// Maximum size of requests and responses.
-pub(super) const MESSAGE_BYTES_MAX: usize = 20 << 20;
-
 /// Added to the login lifetime for `Authenticate` calls, so that they can return the expiry of the
 /// login.
 const LOGIN_GRACE: Duration = Duration::from_secs(5);
@@ -76,7 +74,7 @@ pub fn serve(
     (local, served)
 }
 
-/// Sets the message size limits and the compression of a service.
+/// Sets the message size limits and the compression for the streaming RPCs of a service.
 macro_rules! tuned {
     ($service:expr) => {
         $service

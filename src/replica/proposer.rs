@@ -104,7 +104,7 @@ impl Proposer<'_> {
         }
 
         let applied = applied.map_err(propose_error)?;
-        call.response_index.set(applied.index);
+        call.origin.set_response_index(applied.index);
         let reply = Reply::decode(applied.reply).map_err(|_| CallError::UnexpectedReply)?;
         match reply.kind {
             Some(reply::Kind::Rejected(rejection)) => Err(CallError::Rejected(rejection)),

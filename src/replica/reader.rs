@@ -109,7 +109,7 @@ impl Reader {
     /// Like [`Reader::read_linearizable`]; sets the log index of the call's response.
     pub async fn read_linearizable_for(&self, call: &Call) -> Result<State, CallError> {
         let published = self.confirm_and_read(call.deadline).await?;
-        call.response_index.set(published.index);
+        call.origin.set_response_index(published.index);
         Ok(published.view)
     }
 

@@ -34,9 +34,10 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
         }
 
         // No time is in the future, and no heartbeat is older than its cluster's registration.
-        let is_heartbeat_early = cluster.last_heartbeat != crate::LogTime::NEVER
-            && cluster.last_heartbeat < cluster.created_at;
-        if cluster.created_at > now || cluster.last_heartbeat > now || is_heartbeat_early {
+        let last_heartbeat = state.fleet().last_heartbeat(cluster);
+        let is_heartbeat_early =
+            cluster.has_sent_heartbeat() && last_heartbeat < cluster.created_at;
+        if cluster.created_at > now || last_heartbeat > now || is_heartbeat_early {
             return Some("FLEET-3");
         }
     }
@@ -46,7 +47,7 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
         return Some("FLEET-2");
     }
 
-    // The numbers of clusters by state agree with the clusters; events are within their limit.
+    // The numbers of clusters by state and the rows of arrivals agree with the clusters; events are within their limit.
     if !state.fleet().is_consistent() || !state.events.is_consistent() {
         return Some("FLEET-4");
     }

@@ -15,6 +15,7 @@ impl State {
         IncidentHandler {
             entry: self.entry(),
             grace: self.monitoring.grace(),
+            arrivals: &self.fleet.arrivals,
             events: &mut self.events,
             incidents: &mut self.incidents,
         }
@@ -32,7 +33,12 @@ impl State {
     }
 
     pub fn evaluator(&self) -> Evaluator<'_> {
-        Evaluator { entry: self.entry(), incidents: &self.incidents, monitoring: &self.monitoring }
+        Evaluator {
+            entry: self.entry(),
+            arrivals: &self.fleet.arrivals,
+            incidents: &self.incidents,
+            monitoring: &self.monitoring,
+        }
     }
 
     pub(crate) fn monitor(&mut self) -> Monitor<'_> {

@@ -56,7 +56,7 @@ impl State {
     pub fn may_be_copy(&self) -> bool {
         let Some(since) = self.quarantine.since() else { return false };
         let mut clusters = self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id));
-        clusters.all(|(_, cluster)| cluster.last_heartbeat < since)
+        clusters.all(|(_, cluster)| self.fleet.last_heartbeat(cluster) < since)
     }
 
     /// Whether this group has nothing but the snapshot from which it was restored. A backup of it would make

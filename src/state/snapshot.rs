@@ -18,9 +18,9 @@ use sha2::{Digest as _, Sha256};
 use crate::auth::unused_root_token::UnusedRoot;
 use crate::enterprise::{Enterprise, LicenseRegistration};
 use crate::events::EventLog;
+use crate::fleet::arrivals::{ArrivalRow, Arrivals};
 use crate::fleet::attributes::{Attributes, Report};
 use crate::fleet::health::record::ClusterHealth;
-use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret, Texts};
 use crate::idempotency::{CachedResponse, IdempotencyCache};
 use crate::license::StoredLicense;
@@ -65,10 +65,12 @@ impl State {
             deployment_id: self.server.deployment_id.clone(),
         };
         let enterprise = self.enterprise.registration().map(enterprise_record);
-        let clusters = RecordChunks::of(self.fleet.iter().map(|(id, it)| cluster_record(id, it)))
-            .map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
+        let clusters = self.fleet.iter();
+        let clusters = clusters.map(|(id, it)| cluster_record(id, it, self.fleet.arrivals.of(it)));
+        let clusters =
+            RecordChunks::of(clusters).map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
         let deleted = self.fleet.deleted.iter().map(|it| DeletedClusterRecord {
-            cluster: Some(cluster_record(&it.id, &it.cluster)),
+            cluster: Some(cluster_record(&it.id, &it.cluster, Arrivals::only(it.last_heartbeat))),
             deleted_us: it.deleted_at.as_micros(),
         });
         let deleted = RecordChunks::of(deleted)
@@ -365,7 +367,7 @@ fn load_enterprise(
     Ok(())
 }
 
-fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
+fn cluster_record(id: &str, cluster: &Cluster, arrivals: Arrivals) -> ClusterRecord {
     let other = cluster.other_secrets.as_deref().cloned().unwrap_or_default();
     let previous = if mutant!(PreviousForgotten) { None } else { other.previous };
     let bytes = |digest: Option<Digest>| digest.map(|it| it.to_vec().into()).unwrap_or_default();
@@ -382,11 +384,11 @@ fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
         retired_secret_digest: bytes(other.retired),
         previous_until_us: previous.map_or(0, |previous| previous.valid_until.as_micros()),
         created_at_us: cluster.created_at.as_micros(),
-        last_heartbeat_us: cluster.last_heartbeat.as_micros(),
+        last_heartbeat_us: arrivals.last.as_micros(),
         version: texts.version.to_owned(),
         auth_enabled: cluster.auth_enabled,
         client_id: texts.client_id.to_owned(),
-        health: cluster.health.to_proto(cluster.derived_status()),
+        health: cluster.health.to_proto(arrivals),
         attributes: cluster.attributes.as_ref().map(|it| it.to_proto()),
         report: cluster.report.as_ref().map(|it| it.to_proto()),
     }
@@ -404,7 +406,11 @@ fn load_clusters(fleet: &mut Fleet, records: Vec<ClusterRecord>) -> Result<(), S
         }
 
         let id = Arc::from(record.id.as_str());
+        let gaps_ms = record.health.as_ref().map_or(&[][..], |health| &health.gaps_ms);
+        let arrivals = Arrivals::load(record.last_heartbeat(), gaps_ms);
         let mut cluster = load_cluster(record)?;
+        fleet.arrivals.store(&mut cluster, arrivals);
+
         // Consecutive clusters with equal attributes share one allocation.
         if cluster.attributes.is_some() && cluster.attributes == last_attributes {
             cluster.attributes.clone_from(&last_attributes);
@@ -430,10 +436,12 @@ fn load_deleted_clusters(
     for DeletedClusterRecord { cluster, deleted_us } in records {
         let record = cluster.ok_or(StateLoadError::FieldDamaged("deleted clusters"))?;
         let id = Arc::from(record.id.as_str());
-        let cluster = load_cluster(record)?;
+        let last_heartbeat = record.last_heartbeat();
+        let cluster = Cluster { arrival_row: Some(ArrivalRow::DELETED), ..load_cluster(record)? };
         fleet.deleted.push(DeletedCluster {
             id,
             cluster,
+            last_heartbeat,
             deleted_at: LogTime::from_micros(deleted_us),
         });
     }
@@ -458,16 +466,16 @@ fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
         user_address: &record.user_address,
         deployment_id: &record.cluster_deployment_id,
     };
-    let derived = if record.last_heartbeat_us == 0 { Status::Pending } else { Status::Healthy };
+    let last_heartbeat = record.last_heartbeat();
     Ok(Cluster {
         texts: texts.pack(),
         created_at: record.created_at(),
-        last_heartbeat: record.last_heartbeat(),
+        arrival_row: None,
         auth_enabled: record.auth_enabled,
         enterprise_server: record.enterprise_server,
         attributes: record.attributes.as_ref().map(|it| Arc::new(Attributes::load(it))),
         report: record.report.as_ref().map(|it| Arc::new(Report::load(it))),
-        health: ClusterHealth::load(&record.health.unwrap_or_default(), derived),
+        health: ClusterHealth::load(&record.health.unwrap_or_default(), last_heartbeat),
         secret: read_digest("secret_digest", &record.secret_digest)?,
         other_secrets: other.boxed(),
     })

@@ -26,7 +26,7 @@ pub(crate) fn visible_state_hash(state: &State) -> u64 {
         fold.add_bytes(cluster.address().as_bytes());
         fold.add_bytes(cluster.user_address().as_bytes());
         fold.add_number(cluster.created_at.as_micros());
-        fold.add_number(cluster.last_heartbeat.as_micros());
+        fold.add_number(state.fleet().last_heartbeat(cluster).as_micros());
     }
     fold.add_number(u64::from(state.auth().is_on()));
     for name in 0..TOKEN_COUNT {

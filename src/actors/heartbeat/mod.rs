@@ -165,7 +165,7 @@ pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> 
 
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
-            call.response_index.set(index);
+            call.origin.set_response_index(index);
             result.map_err(|error| with_cluster_id(error, id))
         }
         // Timed out, or the actor panicked, possibly after it had proposed the heartbeat.

@@ -28,10 +28,9 @@ impl RequestAdmission {
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(RequestPermit, Call), Status> {
         let permit = self.concurrency.acquire()?;
         let call = self.timeout.read_metadata(request.metadata())?;
-        // The middleware `audit` and the router set these extensions.
+        // The middleware `audit` sets this extension.
         let origin = request.extensions().get().cloned().unwrap_or_default();
-        let response_index = request.extensions().get().cloned().unwrap_or_default();
-        Ok((permit, Call { origin, response_index, ..call }))
+        Ok((permit, Call { origin, ..call }))
     }
 
     /// Runs work that grows with the state outside the API's threads, until the call's deadline.

@@ -1,17 +1,15 @@
-//! Audit middleware around all methods. It adds the audit [`Context`] to each request, and records
-//! calls that did not write a log entry. Log entries carry the context themselves.
+//! Audit middleware around all methods. It adds a [`CallOrigin`] to each request, and records
+//! calls that did not write a log entry. Log entries carry the origin themselves.
 
-use std::net::SocketAddr;
+use std::net::IpAddr;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::TOKEN;
-use muster_base::net::rate_limits::peer_name;
-use muster_base::secrets::entropy;
 use muster_log::caller::Who;
-use muster_log::{Caller, Context, Rejection, ServedCall};
+use muster_log::{Caller, Rejection, ServedCall};
 use muster_pachyderm::auth_v2::ResourceType;
-use muster_replica::CallOrigin;
 use muster_replica::status::rejection;
+use muster_replica::{ApiRequest, CallOrigin};
 use muster_state::audit::rejection_name;
 use muster_state::auth::principal::ROOT;
 use muster_state::rpcs::{self, AuditPolicy, Rpc};
@@ -21,7 +19,6 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 
-use super::rate_limit::ClientAddress;
 use crate::caller::REQUEST_ID;
 
 /// A request that has no response yet.
@@ -38,20 +35,23 @@ impl AuditedRequest {
     pub(crate) fn start(
         server: &'static ServerContext,
         rpc: &'static Rpc,
-        client: ClientAddress,
+        client: Option<IpAddr>,
         request: &mut Request<Body>,
     ) -> AuditedRequest {
         let info = request.extensions().get::<TcpConnectInfo>();
-        let connection = info.and_then(TcpConnectInfo::remote_addr);
-        let given_id = request.headers().get(REQUEST_ID).cloned();
-        let origin = CallOrigin::deferred(rpc.path, move || Context {
-            rpc: rpc.path.to_owned(),
-            peer: peer(connection, client),
-            request_id: request_id(given_id.as_ref()),
+        let origin = CallOrigin::of_api(ApiRequest {
+            rpc: rpc.path,
+            connection: info.and_then(TcpConnectInfo::remote_addr),
+            client,
+            request_id: request.headers().get(REQUEST_ID).and_then(usable_request_id),
         });
         request.extensions_mut().insert(origin.clone());
         let token = request.headers().get(TOKEN).cloned();
         AuditedRequest { server, rpc, origin, token, is_finished: false }
+    }
+
+    pub(crate) fn origin(&self) -> &CallOrigin {
+        &self.origin
     }
 
     /// The audit record of the request, if it needs one and no log entry has it.
@@ -158,22 +158,9 @@ impl Drop for AuditedRequest {
 /// Codes of transient failures. The outcome of the request is unknown.
 const TRANSIENT_CODES: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
 
-/// The request ID from the client, or a random one that is used only in the audit record, not
-/// as an idempotency key.
-fn request_id(given: Option<&HeaderValue>) -> String {
-    let given = given.and_then(|name| name.to_str().ok());
-    let usable = given.filter(|name| (1..=limits::REQUEST_ID_BYTES_MAX).contains(&name.len()));
-    usable.map_or_else(entropy::uuid, ToOwned::to_owned)
-}
-
-/// `host:port` of the client, with port 0 if a trusted proxy names the host; empty if it is
-/// unknown.
-fn peer(connection: Option<SocketAddr>, client: ClientAddress) -> String {
-    match (connection, client.0) {
-        (Some(connection), Some(from)) => peer_name(connection, from),
-        (Some(connection), None) => connection.to_string(),
-        (None, _) => String::new(),
-    }
+fn usable_request_id(given: &HeaderValue) -> Option<String> {
+    let id = given.to_str().ok()?;
+    (1..=limits::REQUEST_ID_BYTES_MAX).contains(&id.len()).then(|| id.to_owned())
 }
 
 fn is_served(response: &Response<Body>) -> bool {
@@ -253,7 +240,7 @@ fn code_name(code: Code) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_log::RejectionKind;
+    use muster_log::{Context, RejectionKind};
     use muster_replica::CallError;
     use muster_state::rejection;
 

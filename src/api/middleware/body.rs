@@ -12,8 +12,10 @@ use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
 use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::retry;
+use muster_proto_support::single_message::{Content, ENCODING, PREFIX_BYTES};
 use muster_state::limits::REQUEST_BYTES_MAX;
 use muster_state::rpcs::Rpc;
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request};
@@ -23,8 +25,6 @@ use super::size::{limit_for_caller, too_large};
 
 /// Memory for all bodies that are being received, without the first [`REQUEST_BYTES_MAX`] of each.
 const BODIES_BYTES_MAX: usize = 512 << 20;
-/// The gRPC message header: a compression flag and the length.
-const MESSAGE_HEADER_BYTES: usize = 5;
 
 /// Receives the bodies of all connections, which share one memory limit.
 pub(crate) struct Bodies {
@@ -46,10 +46,10 @@ impl Bodies {
         let body = std::mem::take(request.body_mut());
         let sender = RequestInfo { rpc, headers: request.headers(), server: self.server };
         let held = BodyMemory { bytes: 0, total: &self.bytes_in_use };
-        let content =
-            tokio::time::timeout(self.server.config.request_timeout, receive(body, sender, held));
         let late = "the request was not received within the timeout, nothing was done";
-        let content = content.await.map_err(|_| Status::deadline_exceeded(late))??;
+        let content = timeout(self.server.config.request_timeout, receive(body, sender, held))
+            .await
+            .map_err(|_| Status::deadline_exceeded(late))??;
         *request.body_mut() = Body::new(Full::new(content));
         Ok(())
     }
@@ -70,12 +70,12 @@ impl RequestInfo<'_> {
     }
 
     fn is_gzip(&self) -> bool {
-        self.headers.get("grpc-encoding").is_some_and(|encoding| encoding == "gzip")
+        self.headers.get(ENCODING).is_some_and(|encoding| encoding == "gzip")
     }
 
     /// Checks the fields of a complete, uncompressed body.
     fn check_fields(&self, body: &[u8]) -> Result<(), Status> {
-        let message = body.get(MESSAGE_HEADER_BYTES..).unwrap_or_default();
+        let message = body.get(PREFIX_BYTES..).unwrap_or_default();
         FieldLimits::of_api().check(self.rpc.path, message)
     }
 }
@@ -92,54 +92,32 @@ async fn receive(
     {
         content.extend_from_slice(&frame.into_data().unwrap_or_default());
         held.reserve(content.len())?;
-        if content.len() > REQUEST_BYTES_MAX + MESSAGE_HEADER_BYTES {
+        if content.len() > REQUEST_BYTES_MAX + PREFIX_BYTES {
             let limit = match limit {
                 Some(limit) => limit,
                 None => *limit.insert(sender.size_limit().await?),
             };
-            if content.len() > limit + MESSAGE_HEADER_BYTES {
+            if content.len() > limit + PREFIX_BYTES {
                 return Err(too_large(limit));
             }
         }
     }
 
     let content = content.freeze();
-    let content = match body_content(&content) {
-        BodyContent::Plain => content,
-        BodyContent::Compressed(compressed) if sender.is_gzip() => {
-            decompress(compressed, &sender, limit).await?
+    let content = match Content::of(&content) {
+        Content::Plain(_) => content,
+        Content::Compressed(compressed) if sender.is_gzip() => {
+            // Boxed, because it is large and rare.
+            Box::pin(decompress(compressed, &sender, limit)).await?
         }
         // The decoder reports the error.
-        BodyContent::Compressed(_) | BodyContent::Incomplete => return Ok(content),
-        BodyContent::Multiple => {
+        Content::Compressed(_) | Content::Incomplete => return Ok(content),
+        Content::Multiple => {
             return Err(Status::invalid_argument("the request has more than one message"));
         }
     };
     sender.check_fields(&content)?;
     Ok(content)
-}
-
-enum BodyContent<'a> {
-    Plain,
-    Compressed(&'a [u8]),
-    /// Less than one message.
-    Incomplete,
-    /// More than one message.
-    Multiple,
-}
-
-fn body_content(body: &[u8]) -> BodyContent<'_> {
-    let Some(([flag, length @ ..], message)) = body.split_first_chunk::<MESSAGE_HEADER_BYTES>()
-    else {
-        return BodyContent::Incomplete;
-    };
-    let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-    match message.len().cmp(&length) {
-        std::cmp::Ordering::Less => BodyContent::Incomplete,
-        std::cmp::Ordering::Greater => BodyContent::Multiple,
-        std::cmp::Ordering::Equal if *flag == 0 => BodyContent::Plain,
-        std::cmp::Ordering::Equal => BodyContent::Compressed(message),
-    }
 }
 
 /// The body with its message decompressed, within the size limit.
@@ -160,7 +138,7 @@ async fn decompress(
 
 /// `None` if the message has more than `limit` bytes.
 fn decompress_within(compressed: &[u8], limit: usize) -> Result<Option<Bytes>, Status> {
-    let mut body = vec![0; MESSAGE_HEADER_BYTES];
+    let mut body = vec![0; PREFIX_BYTES];
     let bytes = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
     let read: io::Result<usize> = GzDecoder::new(compressed).take(bytes).read_to_end(&mut body);
     let length = read.map_err(|error| Status::internal(format!("Error decompressing: {error}")))?;
@@ -168,7 +146,7 @@ fn decompress_within(compressed: &[u8], limit: usize) -> Result<Option<Bytes>, S
         return Ok(None);
     }
     let length = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
-    if let Some(head) = body.get_mut(1..MESSAGE_HEADER_BYTES) {
+    if let Some(head) = body.get_mut(1..PREFIX_BYTES) {
         head.copy_from_slice(&length);
     }
     Ok(Some(body.into()))
@@ -213,15 +191,6 @@ mod tests {
         let mut writer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         writer.write_all(bytes).unwrap();
         writer.finish().unwrap()
-    }
-
-    #[test]
-    fn bodies_with_one_message_are_recognized() {
-        assert!(matches!(body_content(&[0, 0, 0, 0, 1, 7]), BodyContent::Plain));
-        assert!(matches!(body_content(&[1, 0, 0, 0, 1, 7]), BodyContent::Compressed([7])));
-        assert!(matches!(body_content(&[0, 0, 0, 0, 1]), BodyContent::Incomplete));
-        assert!(matches!(body_content(&[0, 0]), BodyContent::Incomplete));
-        assert!(matches!(body_content(&[0, 0, 0, 0, 0, 1, 0, 0, 0, 0]), BodyContent::Multiple));
     }
 
     #[test]

@@ -17,10 +17,6 @@ use tonic::{Code, Status};
 use super::request_metrics;
 use crate::caller;
 
-/// The client address, as a request extension. `None` if the request did not come over a network.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientAddress(pub(crate) Option<IpAddr>);
-
 /// A request that may be charged after its response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingCharge {
@@ -34,11 +30,11 @@ pub(crate) struct PendingCharge {
 pub(crate) fn check(
     server: &ServerContext,
     rpc: Option<&Rpc>,
-    client: ClientAddress,
+    client: Option<IpAddr>,
     headers: &HeaderMap,
 ) -> Result<Option<PendingCharge>, Status> {
     let ServerContext { limits, reader, .. } = server;
-    let Some(ip) = client.0 else { return Ok(None) };
+    let Some(ip) = client else { return Ok(None) };
     let Some(site) = limits.address_key(ip) else { return Ok(None) };
     let address = limits.key(site);
     let class = rpc.map_or(RateClass::General, |rpc| rpc.rate);

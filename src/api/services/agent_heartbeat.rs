@@ -11,10 +11,9 @@ use muster_state::fleet::attributes::check_report;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
 use muster_types::component::Component;
+use muster_types::probe_details;
 use muster_types::v1::ProbeOutcome;
-use muster_types::{heartbeat_metadata, probe_details};
 use tokio::time::Instant;
-use tonic::metadata::MetadataMap;
 use tracing::debug;
 
 /// Heartbeats per second of a fleet whose clusters all have agents: a replica with two cores
@@ -27,27 +26,25 @@ const INTERVAL_MIN: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(crate) struct AgentHeartbeat {
     /// `None` if the report is invalid, or if the group does not support reports.
-    pub(crate) report: Option<AgentReport>,
+    pub(crate) report: Option<Box<AgentReport>>,
     /// The recommended time until the next heartbeat.
     pub(crate) interval: Duration,
 }
 
 impl AgentHeartbeat {
-    /// `None` if the heartbeat has no report; Pachyderm clusters send none. An invalid report
-    /// is ignored, because a failed heartbeat could disable the cluster.
+    /// An invalid report is ignored, because a failed heartbeat could disable the cluster.
     pub(crate) async fn read(
-        metadata: &MetadataMap,
+        report: Result<WireReport, &str>,
         id: &str,
         reader: &Reader,
         deadline: Instant,
-    ) -> Option<Self> {
-        let report = heartbeat_metadata::report(metadata)?;
+    ) -> Self {
         if !reader.has_caught_up() {
             // After a start, the local state may not have the cluster yet. Without a quorum, the
-            // heartbeat fails, too.
-            drop(reader.read_linearizable(deadline).await);
+            // heartbeat fails, too. The future is boxed, because it is large and rare.
+            drop(Box::pin(reader.read_linearizable(deadline)).await);
         }
-        Some(reader.with_local(|state| AgentHeartbeat::new(report, id, state)))
+        reader.with_local(|state| AgentHeartbeat::new(report, id, state))
     }
 
     fn new(report: Result<WireReport, &str>, id: &str, state: &State) -> Self {
@@ -69,7 +66,7 @@ impl AgentHeartbeat {
                 add_login_refusal(&mut report, id, state);
             }
             omit_covered_problems(&mut report, id, state);
-            with_known_region(report, id, state)
+            Box::new(with_known_region(report, id, state))
         });
         AgentHeartbeat { report, interval }
     }

@@ -14,7 +14,7 @@ use muster_log::RejectionKind;
 use muster_pachyderm::identity_v2::OidcClient;
 use muster_replica::CallError;
 use muster_state::State;
-use muster_state::fleet::Cluster;
+use muster_state::fleet::{Cluster, Fleet};
 use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use muster_types::heartbeat_metadata;
@@ -47,7 +47,7 @@ pub(crate) fn registration_error(
 
     if is_id_taken
         && let Some(known) = state.fleet().get(&new.id)
-        && is_other_cluster(known, new)
+        && is_other_cluster(state.fleet(), known, new)
     {
         metrics::counter!("muster_id_conflicts_total", "kind" => "cluster").increment(1);
         tracing::warn!(
@@ -64,13 +64,14 @@ pub(crate) fn registration_error(
 }
 
 /// Warns after another deployment has taken over a registration: the previous one is deactivated as
-/// soon as its secret becomes invalid.
+/// soon as its secret becomes invalid. `before` is the fleet before the change.
 pub(crate) fn warn_if_taken_over(
-    previous: &Cluster,
+    before: &Fleet,
     new: &ClusterRegistration,
     response: &mut MetadataMap,
 ) {
-    if has_other_deployment(previous, new) == Some(true) {
+    let Some(previous) = before.get(&new.id) else { return };
+    if has_other_deployment(before, previous, new) == Some(true) {
         tracing::warn!(
             id = new.id,
             previous = %previous.deployment_id(),
@@ -115,15 +116,15 @@ fn is_other_application(known: &OidcClient, new: &OidcClient) -> bool {
 }
 
 /// Deployment IDs decide; without them, the addresses.
-fn is_other_cluster(known: &Cluster, new: &ClusterRegistration) -> bool {
-    has_other_deployment(known, new).unwrap_or_else(|| known.address() != new.address)
+fn is_other_cluster(fleet: &Fleet, known: &Cluster, new: &ClusterRegistration) -> bool {
+    has_other_deployment(fleet, known, new).unwrap_or_else(|| known.address() != new.address)
 }
 
 /// `None` if one of the deployment IDs is unknown.
-fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bool> {
+fn has_other_deployment(fleet: &Fleet, known: &Cluster, new: &ClusterRegistration) -> Option<bool> {
     // An agent with a valid secret is the registered one, also if it corrects the deployment ID.
     let secret = cluster_secret_digest(&new.id, &new.secret);
-    if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
+    if new.by_agent && known.accepts_secret(&secret, fleet.last_heartbeat(known)) {
         return Some(false);
     }
 

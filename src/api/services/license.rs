@@ -1,16 +1,13 @@
 //! `license_v2.API`: the registered clusters and the license that they share.
 
-use std::sync::OnceLock;
-use std::time::Instant;
+use std::future::ready;
 
-use metrics::{Counter, Histogram};
+use futures::TryFutureExt as _;
 use muster_actors::context::ServerContext;
-use muster_actors::heartbeat;
 use muster_actors::license::{ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster};
 use muster_base::net::error_reason::ErrorReason;
-use muster_base::net::rate_limits::AttemptOutcome;
-use muster_log::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
-use muster_pachyderm::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
+use muster_log::{DeleteCluster, RemoveLicenseAndClusters};
+use muster_pachyderm::enterprise_v2::{State as WireState, TokenInfo};
 use muster_pachyderm::license_v2::api_server::Api;
 use muster_pachyderm::license_v2::{
     ActivateRequest, ActivateResponse, AddClusterRequest, AddClusterResponse, ClusterStatus,
@@ -19,22 +16,17 @@ use muster_pachyderm::license_v2::{
     ListClustersRequest, ListClustersResponse, ListUserClustersRequest, ListUserClustersResponse,
     UpdateClusterRequest, UpdateClusterResponse, UserClusterInfo,
 };
-use muster_replica::heartbeats::HeartbeatAck;
+use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
-use muster_replica::{CallError, StateRead};
-use muster_state::fleet::Cluster;
-use muster_state::license::effective_expiry;
-use muster_state::secret::cluster_secret_digest;
+use muster_state::fleet::{Cluster, Fleet};
 use muster_types::heartbeat_metadata;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::agent_heartbeat::AgentHeartbeat;
-use super::id_conflicts;
+use super::{heartbeat, id_conflicts};
 use crate::middleware::admission::RequestAdmission;
-use crate::middleware::rate_limit::ClientAddress;
-use crate::server::MESSAGE_BYTES_MAX;
 use crate::times::check_time;
+use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 
 #[derive(Clone)]
 pub(crate) struct LicenseService {
@@ -135,7 +127,9 @@ impl Api for LicenseService {
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let clusters = self.admission.search(&call, move |search| {
             let clusters = search.scan(state.fleet().iter());
-            fit_into_message(clusters.map(|(id, cluster)| cluster_status(id, cluster)))
+            fit_into_message(
+                clusters.map(|(id, cluster)| cluster_status(state.fleet(), id, cluster)),
+            )
         });
         let clusters = clusters.await??;
         Ok(response_with_age(ListClustersResponse { clusters }, age))
@@ -158,56 +152,19 @@ impl Api for LicenseService {
             by_agent,
         };
 
-        let previous =
-            self.server.reader.with_local(|state| state.fleet().get(&cluster.id).cloned());
+        let previous = self.server.reader.with_local(|state| state.fleet().clone());
         self.server.license.send(call, ChangeCluster(cluster.clone())).await?;
 
         let mut response = Response::new(UpdateClusterResponse {});
-        if let Some(previous) = previous {
-            id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
-        }
+        id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
         Ok(response)
     }
 
-    async fn heartbeat(
+    fn heartbeat(
         &self,
         request: Request<HeartbeatRequest>,
-    ) -> Result<Response<HeartbeatResponse>, Status> {
-        let (_permit, call) = self.heartbeat_admission.admit(&request)?;
-        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
-        let (metadata, _, request) = request.into_parts();
-        let attempt =
-            self.server.limits.check_heartbeat(client, &request.id).inspect_err(|_| {
-                metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
-            })?;
-
-        let agent =
-            AgentHeartbeat::read(&metadata, &request.id, &self.server.reader, call.deadline).await;
-        let interval = agent.as_ref().map(|agent| agent.interval);
-        let beat = Beat {
-            secret_digest: cluster_secret_digest(&request.id, &request.secret).to_vec().into(),
-            id: request.id,
-            version: request.version,
-            auth_enabled: request.auth_enabled,
-            client_id: request.client_id,
-            report: agent.and_then(|agent| agent.report),
-        };
-
-        let started = Instant::now();
-        let recorded = heartbeat::record(self.server, beat, &call).await;
-        let result = recorded.and_then(|HeartbeatAck { license }| {
-            let activation_code = self.server.replica.code_cipher().decrypt(&license)?;
-            // The expiry includes the grace period, because the cluster knows no other time.
-            Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
-        });
-        record_metrics(result.as_ref().err(), started);
-        attempt.finish(attempt_outcome(result.as_ref().err()));
-
-        let mut response = Response::new(HeartbeatResponse { license: Some(result?) });
-        if let Some(interval) = interval {
-            heartbeat_metadata::insert_interval(response.metadata_mut(), interval);
-        }
-        Ok(response)
+    ) -> impl Future<Output = Result<Response<HeartbeatResponse>, Status>> {
+        ready(heartbeat::start(&self.heartbeat_admission, request)).try_flatten()
     }
 
     async fn list_user_clusters(
@@ -242,14 +199,14 @@ fn fit_into_message<T: Message>(rows: impl Iterator<Item = T>) -> Result<Vec<T>,
     Ok(fitting)
 }
 
-fn cluster_status(id: &str, cluster: &Cluster) -> ClusterStatus {
+fn cluster_status(fleet: &Fleet, id: &str, cluster: &Cluster) -> ClusterStatus {
     ClusterStatus {
         id: id.to_owned(),
         address: cluster.address().to_owned(),
         version: cluster.version().to_owned(),
         auth_enabled: cluster.auth_enabled,
         client_id: cluster.client_id().to_owned(),
-        last_heartbeat: cluster.last_heartbeat.to_proto(),
+        last_heartbeat: fleet.last_heartbeat(cluster).to_proto(),
         created_at: cluster.created_at.to_proto(),
     }
 }
@@ -265,69 +222,6 @@ pub(super) fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
             cluster.user_address().to_owned()
         },
         enterprise_server: cluster.enterprise_server,
-    }
-}
-
-/// The outcome of a heartbeat for the rate limit on wrong secrets. During a quarantine, a wrong
-/// secret gets another error, but it was checked all the same.
-fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
-    match error {
-        None => AttemptOutcome::Accepted,
-        Some(CallError::Rejected(no))
-            if matches!(
-                no.kind(),
-                RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined
-            ) =>
-        {
-            AttemptOutcome::Failed
-        }
-        Some(_) => AttemptOutcome::NotChecked,
-    }
-}
-
-fn record_metrics(error: Option<&CallError>, started: Instant) {
-    let result = match error {
-        None => "ok",
-        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
-            "bad_secret"
-        }
-        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::Quarantined => "quarantined",
-        Some(CallError::NotDone(_) | CallError::MayBeDone | CallError::Stale(_)) => "unavailable",
-        Some(
-            CallError::Rejected(_)
-            | CallError::CodeInvalid(_)
-            | CallError::LicenseServer(_)
-            | CallError::CodeUndecryptable(_)
-            | CallError::Encryption(_)
-            | CallError::UnexpectedReply,
-        ) => "error",
-    };
-    if error.is_none() {
-        OK_METRICS.get_or_init(|| heartbeat_metrics(result)).record(started);
-    } else {
-        heartbeat_metrics(result).record(started);
-    }
-}
-
-/// The metrics of successful heartbeats, cached because nearly all are successful.
-static OK_METRICS: OnceLock<HeartbeatMetrics> = OnceLock::new();
-
-struct HeartbeatMetrics {
-    count: Counter,
-    duration: Histogram,
-}
-
-impl HeartbeatMetrics {
-    fn record(&self, started: Instant) {
-        self.count.increment(1);
-        self.duration.record(started.elapsed().as_secs_f64());
-    }
-}
-
-fn heartbeat_metrics(result: &'static str) -> HeartbeatMetrics {
-    HeartbeatMetrics {
-        count: metrics::counter!("muster_heartbeats_total", "result" => result),
-        duration: metrics::histogram!("muster_heartbeat_duration_seconds", "result" => result),
     }
 }
 

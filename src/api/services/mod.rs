@@ -38,6 +38,7 @@ pub(crate) mod enterprise;
 pub(crate) mod fleet;
 pub(crate) mod group_settings;
 pub(crate) mod health;
+mod heartbeat;
 pub(crate) mod id_conflicts;
 pub(crate) mod identity;
 pub(crate) mod incident;

@@ -30,6 +30,9 @@ type SharedConnection<IO> = Arc<Mutex<BufferedConnection<IO>>>;
 struct BufferedConnection<IO> {
     io: IO,
     buffer: BytesMut,
+    /// What the buffer held after the last write. The next buffer starts with this size,
+    /// because growing would copy its content several times.
+    last_bytes: usize,
     needs_flush: bool,
     /// Whether the other tasks have run since the first write after a flush.
     has_yielded: bool,
@@ -41,6 +44,7 @@ pub fn coalesce<IO>(io: IO) -> (CoalescedWrites<IO>, WriteDriver<IO>) {
     let connection = BufferedConnection {
         io,
         buffer: BytesMut::new(),
+        last_bytes: 0,
         needs_flush: false,
         has_yielded: false,
         is_writer_waiting: false,
@@ -130,7 +134,11 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for CoalescedWrites<IO> {
             ready!(connection.poll_flush_for_writer(context))?;
         }
         let bytes = bytes.get(..BUFFER_BYTES_MAX - connection.buffer.len()).unwrap_or(bytes);
+        if !connection.needs_flush {
+            connection.buffer = BytesMut::with_capacity(connection.last_bytes);
+        }
         connection.buffer.extend_from_slice(bytes);
+        connection.last_bytes = connection.buffer.len();
         connection.needs_flush = true;
         Poll::Ready(Ok(bytes.len()))
     }

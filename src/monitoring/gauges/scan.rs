@@ -110,7 +110,8 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
         let region = cluster.region();
         let key = if region.is_empty() { None } else { Some(region) };
         let ages = ages.entry(key).or_default();
-        if let Some(count) = ages.get_mut(age_position(cluster, now)) {
+        if let Some(count) = ages.get_mut(age_position(state.fleet().last_heartbeat(cluster), now))
+        {
             *count += 1;
         }
         scan.count_overlays(state.evaluator(), cluster, now);
@@ -123,11 +124,11 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
 }
 
 /// The position of the smallest bracket that contains the age of the last heartbeat.
-fn age_position(cluster: &Cluster, now: LogTime) -> usize {
-    if cluster.last_heartbeat == LogTime::NEVER {
+fn age_position(last_heartbeat: LogTime, now: LogTime) -> usize {
+    if last_heartbeat == LogTime::NEVER {
         return AGE_BRACKETS.len() + 1;
     }
-    let age = (now - cluster.last_heartbeat).as_secs();
+    let age = (now - last_heartbeat).as_secs();
     AGE_BRACKETS.iter().position(|most| age <= *most).unwrap_or(AGE_BRACKETS.len())
 }
 

@@ -104,6 +104,17 @@ impl Report {
         }
     }
 
+    /// Whether `record` repeats this report, with its labels in the same order.
+    pub(crate) fn is_repeated_by(&self, record: &AgentReport) -> bool {
+        let AgentReport { region, labels, interval_ms, problem, is_recommended, probes } = record;
+        *self.region == **region
+            && self.labels.iter().eq(labels.iter().map(|label| (&label.key, &label.value)))
+            && self.interval_ms == *interval_ms
+            && self.problem == *problem
+            && self.is_recommended == *is_recommended
+            && self.probes == *probes
+    }
+
     pub(crate) fn to_proto(&self) -> AgentReport {
         AgentReport {
             region: self.region.as_ref().to_owned(),
@@ -177,5 +188,5 @@ pub(super) fn check_interval(milliseconds: u64) -> Result<(), Rejection> {
 pub fn check_heartbeat(heartbeat: &Beat) -> Result<(), Rejection> {
     limits::check_text("version", &heartbeat.version, limits::VERSION_BYTES_MAX)?;
     limits::check_text("client_id", &heartbeat.client_id, limits::TEXT_BYTES_MAX)?;
-    heartbeat.report.as_ref().map_or(Ok(()), check_report)
+    heartbeat.report.as_deref().map_or(Ok(()), check_report)
 }

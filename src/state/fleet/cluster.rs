@@ -8,10 +8,10 @@ use muster_types::component::LOCKED_OUT;
 use muster_types::v1::ProbeOutcome;
 
 use super::OtherSecrets;
+use super::arrivals::ArrivalRow;
 use super::attributes::{Attributes, Report};
 use super::health::counts::CountedBy;
 use super::health::record::ClusterHealth;
-use super::health::status::Status;
 use super::texts::{PackedTexts, Texts};
 use crate::secret::Digest;
 use crate::selector::{self, Selector};
@@ -25,7 +25,8 @@ const VERSION_UNKNOWN: &str = "unknown";
 pub struct Cluster {
     pub(crate) texts: PackedTexts,
     pub created_at: LogTime,
-    pub last_heartbeat: LogTime,
+    /// Where the fleet has the times of the heartbeats; `None` before the first one.
+    pub(crate) arrival_row: Option<ArrivalRow>,
     /// Whether auth was on at the last heartbeat.
     pub auth_enabled: bool,
     /// Registered as an enterprise server: not in the list for users.
@@ -51,7 +52,7 @@ impl Cluster {
         Cluster {
             texts: texts.pack(),
             created_at: now,
-            last_heartbeat: LogTime::NEVER,
+            arrival_row: None,
             auth_enabled: false,
             enterprise_server: command.enterprise_server,
             attributes: None,
@@ -107,20 +108,28 @@ impl Cluster {
         self.texts = texts.pack();
     }
 
-    pub(crate) fn store_heartbeat(&mut self, heartbeat: &Beat, now: LogTime) {
+    pub fn has_sent_heartbeat(&self) -> bool {
+        self.arrival_row.is_some()
+    }
+
+    /// Stores what a heartbeat says about the cluster, except for its report.
+    pub(crate) fn store_heartbeat(&mut self, heartbeat: &Beat) {
         self.set_version_and_client(&heartbeat.version, &heartbeat.client_id);
         self.auth_enabled = heartbeat.auth_enabled;
-        self.last_heartbeat = now;
     }
 
     fn set_version_and_client(&mut self, version: &str, client_id: &str) {
+        if !self.has_version_and_client(version, client_id) {
+            self.texts = Texts { version, client_id, ..self.texts.unpack() }.pack();
+        }
+    }
+
+    pub(crate) fn has_version_and_client(&self, version: &str, client_id: &str) -> bool {
         // Comparing with an empty `String` is slow on some processors.
         let is_same =
             |old: &str, new: &str| if new.is_empty() { old.is_empty() } else { old == new };
         let old = self.texts.unpack();
-        if !is_same(old.version, version) || !is_same(old.client_id, client_id) {
-            self.texts = Texts { version, client_id, ..old }.pack();
-        }
+        is_same(old.version, version) && is_same(old.client_id, client_id)
     }
 
     /// Empty = none. Operators take precedence over the agent.
@@ -203,19 +212,6 @@ impl Cluster {
             return LOCKED_OUT;
         }
         self.report.as_ref().map_or("", |it| &it.problem)
-    }
-
-    /// The last heartbeat that shows that the cluster is available.
-    pub fn last_seen(&self) -> LogTime {
-        match self.health.available_until() {
-            LogTime::NEVER => self.last_heartbeat,
-            time => time,
-        }
-    }
-
-    /// The state without further information.
-    pub(crate) fn derived_status(&self) -> Status {
-        if self.last_heartbeat == LogTime::NEVER { Status::Pending } else { Status::Healthy }
     }
 
     pub(crate) fn counted_by(&self) -> CountedBy {

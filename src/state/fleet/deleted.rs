@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use imbl::Vector;
 
+use super::arrivals::ArrivalRow;
 use super::health::record::ClusterHealth;
-use super::{Cluster, Fleet};
+use super::health::status::Status;
+use super::{Cluster, Fleet, SharedCluster};
 use crate::level::{AppliedEntry, Feature};
 use crate::limits;
 use crate::secret::Digest;
@@ -16,6 +18,8 @@ pub struct DeletedCluster {
     pub id: Arc<str>,
     /// Without its secrets. Its health has only the timeline.
     pub cluster: Cluster,
+    /// [`Fleet::last_heartbeat`] knows only registered clusters.
+    pub last_heartbeat: LogTime,
     pub deleted_at: LogTime,
 }
 
@@ -42,20 +46,27 @@ impl DeletedClusters {
     }
 
     /// Keeps what reports need of a cluster that is deleted now.
-    pub(super) fn keep(&mut self, id: &Arc<str>, cluster: &Cluster, now: LogTime) {
-        if cluster.last_heartbeat == LogTime::NEVER || cluster.is_own_registration(id) {
+    pub(super) fn keep(
+        &mut self,
+        id: &Arc<str>,
+        cluster: &Cluster,
+        last_heartbeat: LogTime,
+        now: LogTime,
+    ) {
+        if last_heartbeat == LogTime::NEVER || cluster.is_own_registration(id) {
             return;
         }
 
         let mut timeline = cluster.health.timeline().clone();
         timeline.end(now);
         let cluster = Cluster {
-            health: ClusterHealth::with_timeline(cluster.derived_status(), timeline),
+            health: ClusterHealth::with_timeline(Status::Healthy, timeline),
+            arrival_row: Some(ArrivalRow::DELETED),
             secret: Digest::default(),
             other_secrets: None,
             ..cluster.clone()
         };
-        self.push(DeletedCluster { id: Arc::clone(id), cluster, deleted_at: now });
+        self.push(DeletedCluster { id: Arc::clone(id), cluster, last_heartbeat, deleted_at: now });
         self.trim(now);
     }
 
@@ -78,7 +89,7 @@ impl DeletedClusters {
 impl Fleet {
     pub(crate) fn keep_history<'a>(
         &mut self,
-        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
+        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a SharedCluster)>,
         entry: AppliedEntry,
     ) {
         if !entry.has(Feature::YearOfHistory) {
@@ -88,7 +99,7 @@ impl Fleet {
         // Deleting a very large fleet must not copy all of it.
         let mut clusters = clusters.into_iter();
         for (id, cluster) in clusters.by_ref().take(limits::DELETED_CLUSTERS_MAX) {
-            self.deleted.keep(id, cluster, now);
+            self.deleted.keep(id, cluster, self.arrivals.of(cluster).last, now);
         }
         if clusters.next().is_some() {
             self.deleted.forgotten_until = now;

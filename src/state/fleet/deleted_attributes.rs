@@ -9,7 +9,7 @@ use muster_log::record::Kind;
 use muster_log::{self as log, DeletedAttributesRecords};
 
 use super::attributes::Attributes;
-use super::{Cluster, Fleet};
+use super::{Fleet, SharedCluster};
 use crate::limits;
 use crate::snapshot::RecordChunks;
 use crate::time::LogTime;
@@ -43,7 +43,7 @@ impl Fleet {
     /// ones are removed first.
     pub(crate) fn keep_attributes<'a>(
         &mut self,
-        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
+        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a SharedCluster)>,
         now: LogTime,
     ) {
         let kept = &mut self.deleted_attributes;

@@ -1,5 +1,6 @@
 //! The registered clusters.
 
+pub(crate) mod arrivals;
 pub mod attribute_changes;
 pub mod attributes;
 mod cluster;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_log::{Protection, Rejection, RejectionKind};
 
+use self::arrivals::ArrivalTable;
 use self::deleted_attributes::DeletedAttributes;
 use self::health::changes::ChangeLog;
 use self::health::counts::{ClusterCounts, CountedBy};
@@ -30,9 +32,13 @@ pub use deleted::{DeletedCluster, DeletedClusters};
 pub(super) use secrets::{OtherSecrets, PreviousSecret};
 pub(super) use texts::Texts;
 
+/// Copies of the state share a cluster until one of them changes it.
+pub(crate) type SharedCluster = triomphe::Arc<Cluster>;
+
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
-    pub(crate) clusters: OrdMap<Arc<str>, Arc<Cluster>>,
+    pub(crate) clusters: OrdMap<Arc<str>, SharedCluster>,
+    pub(crate) arrivals: ArrivalTable,
 
     pub(super) counts: ClusterCounts,
     pub(crate) changes: ChangeLog,
@@ -69,6 +75,11 @@ impl Fleet {
 
     pub fn get(&self, id: &str) -> Option<&Cluster> {
         self.clusters.get(id).map(AsRef::as_ref)
+    }
+
+    /// When the last heartbeat of one of these clusters arrived; `NEVER` before the first one.
+    pub fn last_heartbeat(&self, cluster: &Cluster) -> LogTime {
+        self.arrivals.of(cluster).last
     }
 
     pub fn len(&self) -> usize {
@@ -115,24 +126,24 @@ impl Fleet {
         self.changes.add_all();
     }
 
-    pub(super) fn get_shared(&self, id: &str) -> Option<(Arc<str>, Arc<Cluster>)> {
+    pub(super) fn get_shared(&self, id: &str) -> Option<(Arc<str>, SharedCluster)> {
         let (id, cluster) = self.clusters.get_key_value(id)?;
-        Some((Arc::clone(id), Arc::clone(cluster)))
+        Some((Arc::clone(id), SharedCluster::clone(cluster)))
     }
 
     /// Adds a cluster without noting a change; there must be none with this ID.
     pub(super) fn insert(&mut self, id: Arc<str>, cluster: Cluster) {
         self.counts.add(&id, cluster.counted_by());
-        self.clusters.insert(id, Arc::new(cluster));
+        self.clusters.insert(id, SharedCluster::new(cluster));
     }
 
-    /// Whether the counts agree with the clusters.
+    /// Whether the counts and the rows of arrivals agree with the clusters.
     pub(super) fn is_consistent(&self) -> bool {
         let mut counts = ClusterCounts::default();
         for (id, cluster) in &self.clusters {
             counts.add(id, cluster.counted_by());
         }
-        counts == self.counts
+        counts == self.counts && self.arrivals.is_consistent(self.iter().map(|(_, it)| it))
     }
 
     /// Changes a cluster, if it exists.
@@ -140,7 +151,7 @@ impl Fleet {
         let Some((id, cluster)) = self.clusters.get_key_value_mut(id) else { return };
         let id = Arc::clone(id);
         let before = cluster.counted_by();
-        let cluster = Arc::make_mut(cluster);
+        let cluster = SharedCluster::make_mut(cluster);
         change(cluster);
         let after = cluster.counted_by();
         self.recount(&id, Some(before), Some(after));
@@ -149,14 +160,14 @@ impl Fleet {
     /// Stores the protection, and notes that the cluster has changed.
     pub(super) fn set_protection(&mut self, id: &str, protection: Protection) {
         let Some((id, cluster)) = self.clusters.get_key_value_mut(id) else { return };
-        Arc::make_mut(cluster).health.set_protection(protection);
+        SharedCluster::make_mut(cluster).health.set_protection(protection);
         self.changes.add(id);
     }
 
     /// Like a heartbeat, a mere renewal is no change for those who watch the fleet.
     pub(super) fn renew_protection(&mut self, id: &str, protection: Protection) {
         let Some((_, cluster)) = self.clusters.get_key_value_mut(id) else { return };
-        Arc::make_mut(cluster).health.set_protection(protection);
+        SharedCluster::make_mut(cluster).health.set_protection(protection);
     }
 
     /// Updates the counts, and notes that the cluster has changed.
@@ -208,7 +219,9 @@ pub(crate) fn cluster_unknown(id: &str) -> Rejection {
 
 impl State {
     pub(crate) fn cluster_changed(&self, after: &State, id: &str) -> bool {
-        self.fleet.get(id) != after.fleet.get(id)
+        let before = self.fleet.get(id).map(|it| (it, self.fleet.arrivals.of(it)));
+        let after = after.fleet.get(id).map(|it| (it, after.fleet.arrivals.of(it)));
+        before != after
     }
 }
 

@@ -137,11 +137,7 @@ impl Cluster {
 
     /// After an accepted heartbeat: the first use of a new secret ends the previous one.
     pub(crate) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
-        let Some(other) = &self.other_secrets else { return };
-        let is_current = secret::is_same(&self.secret, secret);
-        let is_agents_own = by_agent && is_secret(other.agent, secret);
-        let is_rotating = other.previous.is_some_and(|previous| previous.is_held(now));
-        if !is_current || is_agents_own || is_rotating {
+        if !self.is_first_use(secret, by_agent, now) {
             return;
         }
 
@@ -153,6 +149,16 @@ impl Cluster {
                 other.retired = None;
             }
         });
+    }
+
+    /// Whether a heartbeat with this accepted secret ends an older one.
+    pub(crate) fn is_first_use(&self, secret: &Digest, by_agent: bool, now: LogTime) -> bool {
+        let Some(other) = &self.other_secrets else { return false };
+        // Only pachd can show that it no longer has a retired secret.
+        let has_older = other.previous.is_some() || (other.retired.is_some() && !by_agent);
+        let is_agents_own = by_agent && is_secret(other.agent, secret);
+        let is_rotating = other.previous.is_some_and(|previous| previous.is_held(now));
+        has_older && secret::is_same(&self.secret, secret) && !is_agents_own && !is_rotating
     }
 
     fn change_other_secrets(&mut self, change: impl FnOnce(&mut OtherSecrets)) {

@@ -16,6 +16,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::events::{event_id, kind_name};
 use crate::fleet::Cluster;
+use crate::fleet::arrivals::ArrivalTable;
 use crate::level::Feature;
 use crate::names::NoteRule;
 use crate::{State, limits, rejection};
@@ -111,7 +112,8 @@ impl IncidentHandler<'_> {
 
         self.incidents.last_id += 1;
         let id = self.incidents.last_id;
-        let mut incident = Incident { id, ..new_incident(kind, subject, event, cluster) };
+        let mut incident =
+            Incident { id, ..new_incident(kind, subject, event, cluster, self.arrivals) };
         if !self.entry.has(Feature::Conditions) {
             incident.reported_labels.clear();
         }
@@ -131,7 +133,7 @@ impl IncidentHandler<'_> {
         let previous = self.incidents.of_subject(kind, &problem.subject).next_back()?;
         let is_still_unheard = kind == IncidentKind::ClusterUnheard
             && !previous.is_open()
-            && previous.last_seen() == cluster.last_seen().known()
+            && previous.last_seen() == self.arrivals.last_seen(cluster).known()
             && previous.opened() >= cluster.created_at
             && previous.severity() >= problem.severity()
             && has_trouble(previous, &problem.reason);
@@ -250,10 +252,11 @@ pub(crate) fn new_incident(
     subject: &str,
     event: &FleetEvent,
     cluster: Option<&Cluster>,
+    arrivals: &ArrivalTable,
 ) -> Incident {
     let mut incident =
         Incident { kind: kind.into(), subject: subject.to_owned(), ..Incident::default() }
-            .with_last_seen(cluster.map(Cluster::last_seen));
+            .with_last_seen(cluster.map(|cluster| arrivals.last_seen(cluster)));
     if let Some(cluster) = cluster {
         describe_cluster(&mut incident, cluster);
     }

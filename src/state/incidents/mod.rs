@@ -32,6 +32,7 @@ pub(crate) use self::changes::{closure, new_incident, resolution};
 pub use self::incident::{IncidentExt, UpdateExt, silent_since};
 pub use self::progress::{Recipient, addresses_of, bit_of};
 use crate::events::EventLog;
+use crate::fleet::arrivals::ArrivalTable;
 use crate::level::AppliedEntry;
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
@@ -47,6 +48,11 @@ pub const CLUSTER_KINDS: [IncidentKind; 6] = [
     IncidentKind::ClusterProbeWarning,
 ];
 
+/// Each receiver has one bit of a stored mask.
+type ReceiverBit = u64;
+/// The sum of the bits of several receivers.
+type ReceiverSet = u64;
+
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     all: OrdMap<u64, Arc<Incident>>,
@@ -58,7 +64,7 @@ pub struct Incidents {
     /// The incidents that are resolved and delivered, by the time of their end.
     finished: OrdSet<(LogTime, u64)>,
     /// The number of updates that wait, by the bit of their receiver.
-    waiting: OrdMap<u64, u64>,
+    waiting: OrdMap<ReceiverBit, u64>,
     last_id: u64,
     /// For each severity, the recent incidents of clusters that may share a page.
     bursts: Vec<IncidentBurst>,
@@ -112,7 +118,7 @@ impl Incidents {
     }
 
     /// The incidents with updates that a receiver has not got yet, oldest first.
-    pub fn undelivered(&self, bit: u64) -> impl Iterator<Item = &Arc<Incident>> {
+    pub fn undelivered(&self, bit: ReceiverBit) -> impl Iterator<Item = &Arc<Incident>> {
         // A receiver that waits for nothing need not search the backlog of other receivers.
         let candidates = if self.waiting(bit) > 0 { Some(&self.undelivered) } else { None };
         let ids = candidates.into_iter().flatten();
@@ -120,12 +126,12 @@ impl Incidents {
     }
 
     /// The number of updates that a receiver has not got yet.
-    pub fn waiting(&self, bit: u64) -> u64 {
+    pub fn waiting(&self, bit: ReceiverBit) -> u64 {
         self.waiting.get(&bit).copied().unwrap_or(0)
     }
 
     /// The number of incidents whose start a receiver has got, but not their end.
-    pub fn unfinished(&self, bit: u64) -> u64 {
+    pub fn unfinished(&self, bit: ReceiverBit) -> u64 {
         let ended = self.undelivered(bit).filter(|it| !it.is_open());
         let started = self.open().chain(ended).filter(|it| it.notified() & bit != 0);
         u64::try_from(started.count()).unwrap_or(u64::MAX)
@@ -197,8 +203,8 @@ impl Incidents {
     }
 
     /// Routes a cluster's open incidents again, because new labels may match further receivers.
-    pub(crate) fn route_cluster_again(&mut self, id: &str) {
-        let open = CLUSTER_KINDS.map(|kind| self.find_open(kind, id).map(|it| it.id));
+    pub(crate) fn route_cluster_again(&mut self, cluster: &str) {
+        let open = CLUSTER_KINDS.map(|kind| self.find_open(kind, cluster).map(|it| it.id));
         self.unrouted.extend(open.into_iter().flatten());
     }
 
@@ -213,7 +219,7 @@ impl Incidents {
 
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
     /// Returns the bits of the receivers that are new.
-    pub(crate) fn address(&mut self, id: u64, receivers: u64) -> u64 {
+    pub(crate) fn address(&mut self, id: u64, receivers: ReceiverSet) -> ReceiverSet {
         let new = self.get(id).map_or(0, |it| receivers & !it.audience());
         if new != 0 {
             self.queue_from_last_start(id, new);
@@ -223,7 +229,7 @@ impl Incidents {
 
     /// Queues the open and undelivered incidents of a receiver again, after its destination has
     /// changed. Otherwise the new destination would get ends without their starts.
-    pub(crate) fn send_again(&mut self, bit: u64) {
+    pub(crate) fn send_again(&mut self, bit: ReceiverBit) {
         let open = self.open().filter(|it| it.audience() & bit != 0);
         let ids = open.chain(self.undelivered(bit)).map(|it| it.id);
         for id in ids.collect::<Vec<_>>() {
@@ -232,7 +238,7 @@ impl Incidents {
     }
 
     /// Makes the last start of an incident, and all later updates, pending for these receivers.
-    fn queue_from_last_start(&mut self, id: u64, receivers: u64) {
+    fn queue_from_last_start(&mut self, id: u64, receivers: ReceiverSet) {
         self.change(id, |incident| {
             let last_start = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
             for update in incident.updates.iter_mut().skip(last_start) {
@@ -242,7 +248,7 @@ impl Incidents {
     }
 
     /// Frees the bit of a removed receiver.
-    pub(crate) fn forget_receiver(&mut self, bit: u64) {
+    pub(crate) fn forget_receiver(&mut self, bit: ReceiverBit) {
         let addressed = self.iter().filter(|it| it.audience() & bit != 0).map(|it| it.id);
         for id in addressed.collect::<Vec<_>>() {
             self.change(id, |incident| {
@@ -345,7 +351,7 @@ impl Incidents {
     }
 
     /// Whether the updates are in a possible order, and only for the `receivers` that exist.
-    pub(crate) fn is_consistent(&self, receivers: u64) -> bool {
+    pub(crate) fn is_consistent(&self, receivers: ReceiverSet) -> bool {
         self.iter().all(|incident| {
             let mut changes = incident.updates.iter().map(IncidentUpdate::change);
             let begins_with_opening = changes.next() == Some(IncidentChange::Opened);
@@ -391,6 +397,7 @@ pub(crate) struct IncidentHandler<'a> {
     pub(crate) entry: AppliedEntry,
     /// The grace period of the monitoring.
     pub(crate) grace: Duration,
+    pub(crate) arrivals: &'a ArrivalTable,
     pub(crate) events: &'a mut EventLog,
     pub(crate) incidents: &'a mut Incidents,
 }

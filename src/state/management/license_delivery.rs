@@ -5,7 +5,7 @@ use muster_log::{Beat, License, ManagedCluster, SyncReport};
 
 use super::{AgentHandler, Management};
 use crate::LogTime;
-use crate::fleet::Cluster;
+use crate::fleet::{Cluster, Fleet};
 use crate::level::{AppliedEntry, Feature};
 
 impl AgentHandler<'_> {
@@ -32,7 +32,7 @@ impl Management {
     }
 
     /// Whether the pachd of a cluster has yet to fetch the current license.
-    pub fn is_license_pending(&self, id: &str, cluster: &Cluster) -> bool {
+    pub fn is_license_pending(&self, fleet: &Fleet, id: &str, cluster: &Cluster) -> bool {
         let changed_at = self.license_changed();
         if cluster.enterprise_server || cluster.created_at >= changed_at {
             return false;
@@ -44,7 +44,7 @@ impl Management {
         {
             return !self.has_current_license(row, report);
         }
-        cluster.last_heartbeat < changed_at
+        fleet.last_heartbeat(cluster) < changed_at
     }
 
     fn has_current_license(&self, row: &ManagedCluster, report: &SyncReport) -> bool {

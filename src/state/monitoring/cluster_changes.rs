@@ -8,6 +8,7 @@ use super::Monitor;
 use crate::auth::principal::Principal;
 use crate::events::cluster_event;
 use crate::fleet::Cluster;
+use crate::fleet::arrivals::ArrivalTable;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::health::counts::ClusterCounts;
 
@@ -30,6 +31,7 @@ impl Monitor<'_> {
         self.fleet.clusters.remove(&id);
         self.fleet.keep_attributes([(&id, &cluster)], self.entry.time);
         self.fleet.keep_history([(&id, &cluster)], self.entry);
+        self.fleet.arrivals.remove(&cluster);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
         self.record_deletion(FleetEvent {
             principal: principal.name().to_owned(),
@@ -45,6 +47,7 @@ impl Monitor<'_> {
         let clusters = std::mem::take(&mut self.fleet.clusters);
         self.fleet.keep_attributes(&clusters, self.entry.time);
         self.fleet.keep_history(&clusters, self.entry);
+        self.fleet.arrivals = ArrivalTable::default();
         self.fleet.counts = ClusterCounts::default();
         self.resolve_all_clusters(principal.name());
         self.fleet.all_changed();

@@ -1,7 +1,6 @@
 //! Stores heartbeats, and acts on what they change: the counts, the timeline, the events and the
 //! incidents. [`super::evidence`] decides what a heartbeat proves.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_log::{Beat, BeatOutcome, FleetEvent, FleetEventKind, Severity};
@@ -10,9 +9,9 @@ use super::evidence::heartbeats::HeartbeatChange;
 use super::sentences::UNOBSERVED;
 use super::{Evaluator, Monitor};
 use crate::events::cluster_event;
-use crate::fleet::Cluster;
 use crate::fleet::attributes::check_heartbeat;
 use crate::fleet::health::status::Status;
+use crate::fleet::{Cluster, SharedCluster};
 use crate::level::Feature;
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
@@ -27,7 +26,7 @@ impl Monitor<'_> {
         has_license: bool,
     ) -> BeatOutcome {
         let now = self.entry.time;
-        let Some(mut cluster) = self.fleet.clusters.get_mut(heartbeat.id.as_str()) else {
+        let Some(cluster) = self.fleet.get(&heartbeat.id) else {
             return BeatOutcome::IdOrSecretInvalid;
         };
         if !cluster.accepts_secret(secret, now) {
@@ -45,35 +44,51 @@ impl Monitor<'_> {
         }
 
         let outage = self.monitoring.outages.report_heartbeat(now);
-        let evaluator =
-            Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring };
-        let has_gap = evaluator.has_gap(cluster, now);
-        // Both are rare, and recording them may change the cluster, so it is then looked up again.
-        if outage.is_some() || has_gap {
-            if let Some(outage) = outage {
-                self.record_outage(outage);
-            }
-            if has_gap {
-                self.record_gap(&heartbeat.id, now);
-            }
-            let Some(changed) = self.fleet.clusters.get_mut(heartbeat.id.as_str()) else {
-                return BeatOutcome::IdOrSecretInvalid;
-            };
-            cluster = changed;
+        let has_gap = self.evaluator().has_gap(cluster, now);
+        let is_usual = outage.is_none()
+            && !has_gap
+            && !cluster.is_first_use(secret, heartbeat.report.is_some(), now);
+        if is_usual
+            && let Some(row) = cluster.arrival_row
+            && let Some(arrivals) = self.evaluator().only_arrival(cluster, heartbeat, now)
+        {
+            self.monitoring.report_heard(cluster.region());
+            self.fleet.arrivals.replace(row, arrivals);
+            return BeatOutcome::Recorded;
         }
 
-        let cluster = Arc::make_mut(cluster);
-        cluster.use_secret(secret, heartbeat.report.is_some(), now);
-        let evaluator =
-            Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring };
-        let heartbeat = &evaluator.merge_senders(cluster, heartbeat, now);
-        let change = evaluator.observe_heartbeat(cluster, heartbeat, now);
-        cluster.store_heartbeat(heartbeat, now);
-        self.monitoring.report_heard(cluster.region());
-        if let Some(change) = change {
-            self.finish_heartbeat(&heartbeat.id, *change);
+        if let Some(outage) = outage {
+            self.record_outage(outage);
         }
+        if has_gap {
+            self.record_gap(&heartbeat.id, now);
+        }
+        self.change_cluster(heartbeat, secret);
         BeatOutcome::Recorded
+    }
+
+    /// Stores an accepted heartbeat that may change more than the times of arrival.
+    fn change_cluster(&mut self, heartbeat: &Beat, secret: &Digest) {
+        let now = self.entry.time;
+        let Some(cluster) = self.fleet.clusters.get_mut(heartbeat.id.as_str()) else { return };
+        let cluster = SharedCluster::make_mut(cluster);
+        cluster.use_secret(secret, heartbeat.report.is_some(), now);
+
+        let evaluator = Evaluator {
+            entry: self.entry,
+            arrivals: &self.fleet.arrivals,
+            incidents: self.incidents,
+            monitoring: self.monitoring,
+        };
+        let heartbeat = &evaluator.merge_senders(cluster, heartbeat, now);
+        let (arrivals, change) = evaluator.observe_heartbeat(cluster, heartbeat, now);
+        cluster.store_heartbeat(heartbeat);
+        self.fleet.arrivals.store(cluster, arrivals);
+        self.monitoring.report_heard(cluster.region());
+
+        if let Some(change) = change {
+            self.finish_heartbeat(&heartbeat.id, change);
+        }
     }
 }
 
@@ -124,12 +139,12 @@ impl Monitor<'_> {
         let last_rejection = cluster.health.secret_rejected();
 
         if is_former_secret {
+            let last_seen = self.evaluator().last_seen(cluster);
             if !cluster.health.is_locked_out() {
                 let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
                 self.record_event(event);
             }
             self.fleet.modify(id, |cluster| {
-                let last_seen = cluster.last_seen();
                 let irregular = cluster.health.irregular.get_or_insert_default();
                 irregular.locked_out = now;
                 irregular.available_until = last_seen;

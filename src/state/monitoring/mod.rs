@@ -43,12 +43,13 @@ use self::muster_health::own_timeline;
 use self::silences::planned::PlannedSilences;
 use crate::earlier_levels::monitoring::level2::Level2Alerts;
 use crate::events::EventLog;
-use crate::fleet::Fleet;
+use crate::fleet::arrivals::ArrivalTable;
 use crate::fleet::health::timeline::Timeline;
+use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{IncidentHandler, Incidents};
 use crate::level::AppliedEntry;
 use crate::snapshot::StateLoadError;
-use crate::time::DurationExt as _;
+use crate::time::{DurationExt as _, LogTime};
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
@@ -126,6 +127,7 @@ impl Monitoring {
 #[derive(Clone, Copy)]
 pub struct Evaluator<'a> {
     pub(crate) entry: AppliedEntry,
+    pub(crate) arrivals: &'a ArrivalTable,
     pub(crate) incidents: &'a Incidents,
     pub(crate) monitoring: &'a Monitoring,
 }
@@ -133,6 +135,16 @@ pub struct Evaluator<'a> {
 impl Evaluator<'_> {
     pub(crate) fn grace(self) -> Duration {
         self.monitoring.grace()
+    }
+
+    /// `NEVER` before the first heartbeat.
+    pub fn last_heartbeat(self, cluster: &Cluster) -> LogTime {
+        self.arrivals.of(cluster).last
+    }
+
+    /// The last heartbeat that shows that the cluster is available.
+    pub fn last_seen(self, cluster: &Cluster) -> LogTime {
+        self.arrivals.last_seen(cluster)
     }
 }
 
@@ -147,13 +159,19 @@ pub(crate) struct Monitor<'a> {
 
 impl Monitor<'_> {
     pub(crate) fn evaluator(&self) -> Evaluator<'_> {
-        Evaluator { entry: self.entry, incidents: self.incidents, monitoring: self.monitoring }
+        Evaluator {
+            entry: self.entry,
+            arrivals: &self.fleet.arrivals,
+            incidents: self.incidents,
+            monitoring: self.monitoring,
+        }
     }
 
     pub(crate) fn incident_handler(&mut self) -> IncidentHandler<'_> {
         IncidentHandler {
             entry: self.entry,
             grace: self.monitoring.grace(),
+            arrivals: &self.fleet.arrivals,
             events: self.events,
             incidents: self.incidents,
         }

@@ -284,7 +284,7 @@ pub fn state_sentence(
     now: LogTime,
 ) -> String {
     let absence = evaluator.absence(cluster);
-    let unheard = now - cluster.last_heartbeat;
+    let unheard = now - evaluator.last_heartbeat(cluster);
     let is_overdue = unheard > absence.interval.saturating_add(absence.slack());
     let unheard = format_seconds(unheard.as_secs());
     if evaluator.has_current_problem(cluster, now) {

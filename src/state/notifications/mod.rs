@@ -272,6 +272,7 @@ impl DeliveryHandler<'_> {
         IncidentHandler {
             entry: self.entry,
             grace: self.grace,
+            arrivals: &self.fleet.arrivals,
             events: self.events,
             incidents: self.incidents,
         }

@@ -1,7 +1,5 @@
 //! The commands that register, change and delete clusters.
 
-use std::sync::Arc;
-
 use muster_log::command::Kind;
 use muster_log::{
     AddCluster, Command, DeleteCluster, Rejection, RejectionKind, RemoveLicenseAndClusters,
@@ -13,7 +11,7 @@ use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::fleet::secrets::NO_SECRET;
-use crate::fleet::{Cluster, OWN_ID, cluster_unknown, count_licensed_clusters};
+use crate::fleet::{Cluster, OWN_ID, SharedCluster, cluster_unknown, count_licensed_clusters};
 use crate::level::{AppliedEntry, Feature};
 use crate::names::check_visible;
 use crate::secret::{self, Digest};
@@ -41,7 +39,7 @@ impl State {
             && let Some(cluster) = self.fleet.clusters.get_mut(command.id.as_str())
             && cluster.created_at == registered
         {
-            Arc::make_mut(cluster).change_secret(secret, entry);
+            SharedCluster::make_mut(cluster).change_secret(secret, entry);
         }
         true
     }

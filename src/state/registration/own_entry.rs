@@ -1,14 +1,12 @@
 //! The server's own entry in the fleet. Without it, the server refuses all users except
 //! administrators, so a lost response or a deletion must not remove it for good.
 
-use std::sync::Arc;
-
 use muster_log::{AddCluster, Rejection};
 
 use super::clusters::check_registration;
 use crate::State;
 use crate::auth::principal::Principal;
-use crate::fleet::{Cluster, OWN_ID};
+use crate::fleet::{Cluster, OWN_ID, SharedCluster};
 use crate::level::Feature;
 use crate::monitoring::Monitor;
 use crate::secret::Digest;
@@ -103,7 +101,7 @@ pub(crate) fn upsert(
             );
             next.change_secret(secret, entry);
             if next != **cluster {
-                *cluster = Arc::new(next);
+                *cluster = SharedCluster::new(next);
             }
         }
     }

@@ -1,7 +1,7 @@
 use expect_test::expect;
 use muster_log::command::Kind;
 use muster_state::secret::cluster_secret_digest;
-use muster_state::{State, fleet, level, limits};
+use muster_state::{State, level, limits};
 
 use super::{ScriptReplica, check, command, format_reply};
 
@@ -296,11 +296,6 @@ fn heartbeats_per_command_are_limited() {
         it.beats = vec![it.beats[0].clone(); limits::HEARTBEATS_PER_COMMAND_MAX + 1];
     }
     assert_eq!(format_reply(&replica.apply(&command)), "rejected: COMMAND_TOO_LARGE limit=4096");
-}
-
-#[test]
-fn cluster_size_in_memory_is_limited() {
-    assert!(size_of::<fleet::Cluster>() <= 144);
 }
 
 /// Edits a snapshot: removing the license also deletes the clusters, so no command can

@@ -139,7 +139,7 @@ impl ScriptReplica {
                 cluster.auth_enabled,
                 cluster.client_id(),
                 cluster.created_at.as_seconds(),
-                cluster.last_heartbeat.as_seconds(),
+                self.state.fleet().last_heartbeat(cluster).as_seconds(),
                 if cluster.enterprise_server { " es" } else { "" },
             );
         }
@@ -304,7 +304,7 @@ impl<'a> ScriptLine<'a> {
             version: self.text("version"),
             auth_enabled: self.values.contains_key("auth"),
             client_id: self.text("client"),
-            report: self.agent_report(),
+            report: self.agent_report().map(Box::new),
         }
     }
 }

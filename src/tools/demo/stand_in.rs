@@ -17,7 +17,7 @@ use muster_pachyderm::auth_v2 as auth;
 use muster_pachyderm::auth_v2::{OidcConfig, RoleBinding, Roles};
 use muster_pachyderm::pfs_v2::Project;
 use muster_pachyderm::versionpb_v2::Version;
-use muster_proto_support::{Encoded, server};
+use muster_proto_support::server;
 use parking_lot::Mutex;
 use prost::Message;
 use reqwest::StatusCode;
@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
-use tonic::server::{Grpc, NamedService, UnaryService};
+use tonic::server::{NamedService, UnaryService};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
@@ -306,7 +306,7 @@ impl Call {
     {
         let method = Method(self.state, handler);
         let request = self.request;
-        Box::pin(async { Ok(server::unary(&mut Grpc::new(Encoded), method, request).await) })
+        Box::pin(async { Ok(server::unary(method, request).await) })
     }
 }
 

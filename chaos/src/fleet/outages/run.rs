@@ -280,7 +280,7 @@ impl Group {
             id: cluster.id.clone(),
             secret_digest: cluster_secret_digest(&cluster.id, "secret").to_vec().into(),
             version: "2.11.6".to_owned(),
-            report,
+            report: report.map(Box::new),
             ..Beat::default()
         };
         self.apply(Kind::RecordHeartbeats(RecordHeartbeats { beats: vec![beat] }), now);

@@ -11,15 +11,14 @@ use muster_state::rejection;
 use tonic::{Request, Status};
 
 use super::{AuthService, with_context};
-use crate::middleware::rate_limit::ClientAddress;
 
 impl AuthService {
     pub(super) async fn start_login(
         &self,
         call: Call,
-        request: Request<GetOidcLoginRequest>,
+        _: Request<GetOidcLoginRequest>,
     ) -> Result<GetOidcLoginResponse, Status> {
-        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let client = call.origin.client();
         let address = client.map(display_network).unwrap_or_default();
         let login = LoginFlow(self.server).start_login(address, call.deadline).await;
         let login = login.map_err(|error| {
@@ -46,7 +45,7 @@ impl AuthService {
             return Err(CallError::Rejected(off).into());
         }
 
-        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let client = call.origin.client();
         let request = request.into_inner();
         let token = if !request.oidc_state.is_empty() {
             let site = client.and_then(|client| self.server.limits.address_key(client));

@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use crate::search::Search;
-use crate::server::MESSAGE_BYTES_MAX;
+use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 
 /// Enables pagination: the maximum number of tokens per page.
 const PAGE_SIZE: &str = "muster-page-size";

@@ -39,7 +39,7 @@ pub(crate) fn fleet_cluster(
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
     let absence = evaluator.absence(cluster);
-    let was_seen = cluster.last_heartbeat != LogTime::NEVER && state.has(Feature::FleetMonitoring);
+    let was_seen = cluster.has_sent_heartbeat() && state.has(Feature::FleetMonitoring);
     let counted = if was_seen { absence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
     let missed = counted.max(missed_at_least(cluster.health.status));
@@ -76,7 +76,7 @@ pub(crate) fn fleet_cluster(
         auth_enabled: cluster.auth_enabled,
         client_id: cluster.client_id().to_owned(),
         created_at: cluster.created_at.to_proto(),
-        last_heartbeat: cluster.last_heartbeat.to_proto(),
+        last_heartbeat: evaluator.last_heartbeat(cluster).to_proto(),
         state: state_message(cluster.health.status).into(),
         state_since: cluster.health.since.max(cluster.created_at).to_proto(),
         missed,
@@ -102,7 +102,7 @@ pub(crate) fn fleet_cluster(
         suppressed: cluster.health.status >= Health::Missing && !cluster.health.alerted,
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
         management: management_message(state, id, cluster, now),
-        license_pending: state.management().is_license_pending(id, cluster),
+        license_pending: state.management().is_license_pending(state.fleet(), id, cluster),
         region_reported: cluster.is_region_reported(),
         reported_labels: cluster.reported_labels().cloned().collect(),
         urgency: urgency(state, cluster, now).into(),

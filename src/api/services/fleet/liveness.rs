@@ -19,7 +19,7 @@ const TROUBLED_MAX: usize = 5;
 pub(crate) fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liveness {
     match liveness {
         Liveness::Down(_) => v1::Liveness::Down,
-        Liveness::Up if cluster.last_heartbeat != LogTime::NEVER => v1::Liveness::Up,
+        Liveness::Up if cluster.has_sent_heartbeat() => v1::Liveness::Up,
         Liveness::Up | Liveness::Absent | Liveness::Excused => v1::Liveness::Unknown,
     }
 }

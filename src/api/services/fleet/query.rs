@@ -9,8 +9,8 @@ use muster_proto::v1::{
     Liveness, Outage, SummaryResponse,
 };
 use muster_replica::CallError;
-use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
+use muster_state::fleet::{Cluster, Fleet};
 use muster_state::incidents::IncidentExt as _;
 use muster_state::notifications::Route;
 use muster_state::selector::Selector;
@@ -111,7 +111,15 @@ impl Query {
         by_id.chain(whole_fleet.into_iter().flatten())
     }
 
-    pub(crate) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
+    pub(crate) fn matches(&self, fleet: &Fleet, id: &str, cluster: &Cluster, now: LogTime) -> bool {
+        // Most filters need no lookup of the heartbeats.
+        self.matches_properties(id, cluster)
+            && (self.silent_for_us == 0
+                || self.is_unheard_long_enough(cluster, fleet.last_heartbeat(cluster), now))
+    }
+
+    /// Everything except the time without heartbeats.
+    pub(super) fn matches_properties(&self, id: &str, cluster: &Cluster) -> bool {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         (self.id_prefix.is_empty() || id.starts_with(&self.id_prefix))
             && is_in(&self.ids, id)
@@ -121,12 +129,17 @@ impl Query {
             && cluster.matches(id, &self.selector)
             && self.matches_version(cluster.version())
             && (self.text.is_empty() || self.matches_text(id, cluster))
-            && self.is_silent(cluster, now)
     }
 
     /// Muster's own registration is no cluster of the fleet, so a change must name it by its ID.
-    pub(super) fn selects_for_change(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
-        self.matches(id, cluster, now)
+    pub(super) fn selects_for_change(
+        &self,
+        fleet: &Fleet,
+        id: &str,
+        cluster: &Cluster,
+        now: LogTime,
+    ) -> bool {
+        self.matches(fleet, id, cluster, now)
             && (!cluster.is_own_registration(id) || self.ids.contains(id))
     }
 
@@ -148,9 +161,14 @@ impl Query {
         texts.iter().any(|text| contains_lowercase(text, &self.text))
     }
 
-    fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
-        let since = cluster.last_heartbeat.max(cluster.created_at);
-        self.silent_for_us == 0 || (now - since).to_micros() >= self.silent_for_us
+    pub(super) fn is_unheard_long_enough(
+        &self,
+        cluster: &Cluster,
+        last_heartbeat: LogTime,
+        now: LogTime,
+    ) -> bool {
+        let since = last_heartbeat.max(cluster.created_at);
+        (now - since).to_micros() >= self.silent_for_us
     }
 }
 
@@ -209,7 +227,8 @@ fn page_by_id(
     size: usize,
 ) -> (Vec<FleetCluster>, String) {
     let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
-    let mut matching = search.scan(after).filter(|(id, cluster)| query.matches(id, cluster, now));
+    let mut matching =
+        search.scan(after).filter(|(id, cluster)| query.matches(state.fleet(), id, cluster, now));
     let (clusters, _) = take_page(state, now, &mut matching, size);
 
     let token = match (matching.next(), clusters.last()) {
@@ -288,7 +307,7 @@ fn page_by_severity(
             let clusters = by_severity(search, state, query, position.take());
             clusters.filter(move |(_, cluster)| part_name(cluster) == part)
         })
-        .filter(|(id, cluster)| query.matches(id, cluster, now));
+        .filter(|(id, cluster)| query.matches(state.fleet(), id, cluster, now));
     let (clusters, last) = take_page(state, now, &mut matching, size);
 
     let token = match (matching.next(), last) {

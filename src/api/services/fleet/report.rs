@@ -37,8 +37,11 @@ pub(super) fn page(
             |limit: &Version| Version::parse(cluster.version()).is_some_and(|it| it < *limit);
         older_than.as_ref().is_none_or(is_before)
     };
-    let matches =
-        |entry: &Entry<'_>| query.matches(entry.id, entry.cluster, now) && is_older(entry.cluster);
+    let matches = |entry: &Entry<'_>| {
+        query.matches_properties(entry.id, entry.cluster)
+            && query.is_unheard_long_enough(entry.cluster, entry.last_heartbeat, now)
+            && is_older(entry.cluster)
+    };
     let mut matching = search.scan(entries(state, request, &period)).filter(matches).peekable();
 
     let mut clusters: Vec<ClusterReport> = Vec::new();
@@ -77,6 +80,7 @@ pub(super) fn page(
 struct Entry<'a> {
     id: &'a str,
     cluster: &'a Cluster,
+    last_heartbeat: LogTime,
     deleted_at: Option<LogTime>,
 }
 
@@ -87,18 +91,30 @@ fn entries<'a>(
     period: &Range<LogTime>,
 ) -> impl Iterator<Item = Entry<'a>> + use<'a> {
     let mut deleted = Vec::new();
-    for DeletedCluster { id, cluster, deleted_at } in state.fleet().deleted().iter() {
+    for DeletedCluster { id, cluster, last_heartbeat, deleted_at } in state.fleet().deleted().iter()
+    {
         let has_existed = cluster.created_at < period.end && *deleted_at > period.start;
         if request.with_deleted && has_existed && id.as_ref() > request.page_token.as_str() {
-            deleted.push(Entry { id, cluster, deleted_at: Some(*deleted_at) });
+            deleted.push(Entry {
+                id,
+                cluster,
+                last_heartbeat: *last_heartbeat,
+                deleted_at: Some(*deleted_at),
+            });
         }
     }
     deleted.sort_by_key(|entry| entry.id);
 
     let mut deleted = deleted.into_iter().peekable();
     let registered = state.fleet().iter_after(&request.page_token, &request.id_prefix);
-    let mut registered =
-        registered.map(|(id, cluster)| Entry { id, cluster, deleted_at: None }).peekable();
+    let mut registered = registered
+        .map(|(id, cluster)| Entry {
+            id,
+            cluster,
+            last_heartbeat: state.fleet().last_heartbeat(cluster),
+            deleted_at: None,
+        })
+        .peekable();
     std::iter::from_fn(move || {
         let next_id = registered.peek().map(|entry| entry.id);
         let earlier = deleted.next_if(|entry| next_id.is_none_or(|next_id| entry.id <= next_id));
@@ -129,7 +145,7 @@ fn period(request: &ReportRequest, now: LogTime) -> Result<Range<LogTime>, Statu
 
 fn cluster_report(
     state: &State,
-    &Entry { id, cluster, deleted_at }: &Entry<'_>,
+    &Entry { id, cluster, deleted_at, .. }: &Entry<'_>,
     period: &Range<LogTime>,
     with_downtimes: bool,
 ) -> ClusterReport {
@@ -140,7 +156,7 @@ fn cluster_report(
         let period = period.start..deleted_at.map_or(period.end, |time| time.min(period.end));
         let mut figures =
             timeline_report(cluster.health.timeline(), cluster.created_at, &period, with_downtimes);
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             figures.availability = None;
         }
         figures

@@ -63,7 +63,8 @@ fn changes(
     let ids: BTreeSet<&str> = state.fleet().changes().after(index)?.map(AsRef::as_ref).collect();
     let mut response = end_of(state, now);
     for id in search.scan(ids.into_iter()) {
-        match state.fleet().get(id).filter(|cluster| query.matches(id, cluster, now)) {
+        match state.fleet().get(id).filter(|cluster| query.matches(state.fleet(), id, cluster, now))
+        {
             Some(cluster) => response.clusters.push(fleet_cluster(state, id, cluster, now)),
             None => response.removed.push(id.to_owned()),
         }
@@ -113,7 +114,7 @@ fn part(
     let mut clusters = Vec::new();
     let mut bytes = 0;
     for (id, cluster) in search.scan(state.fleet().iter_after(after, "")) {
-        if query.matches(id, cluster, now) {
+        if query.matches(state.fleet(), id, cluster, now) {
             let message = fleet_cluster(state, id, cluster, now);
             bytes += message.encoded_len();
             clusters.push(message);

@@ -51,8 +51,9 @@ pub(super) fn of_principal(
         if through.is_empty() {
             return None;
         }
-        let clusters =
-            view.sample(|id, it| policy.selects(id, it) && query.matches(id, it, view.now));
+        let clusters = view.sample(|id, it| {
+            policy.selects(id, it) && query.matches(view.state.fleet(), id, it, view.now)
+        });
         (clusters.total > 0).then(|| AccessGrant {
             policy: Some(policy.message()),
             through,
@@ -80,7 +81,7 @@ fn leftovers(
     let mut found: BTreeMap<_, ClusterSample> = BTreeMap::new();
     for (id, cluster) in view.members() {
         let Some(report) = view.report(id) else { continue };
-        if !query.matches(id, cluster, view.now) {
+        if !query.matches(view.state.fleet(), id, cluster, view.now) {
             continue;
         }
 

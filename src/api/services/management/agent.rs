@@ -3,7 +3,6 @@
 //! A call is *idle* if it brings nothing new and has nothing to fetch. It starts with the local state,
 //! and shares the reads that the replica makes while it waits. No response leaves without such a read.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +28,6 @@ use super::enrollment::{client_secret_sealed, secret_digest};
 use crate::caller::RequestTimeout;
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
-use crate::middleware::rate_limit::ClientAddress;
 
 /// Envoy ends a request after 15 seconds, unless its route says otherwise.
 const WAIT_MAX: Duration = Duration::from_secs(12);
@@ -68,11 +66,11 @@ impl agent_server::Agent for AgentService {
         let idle = if has_quorum { self.as_idle_call(request.get_ref()) } else { None };
         let SyncRequest { id, secret, .. } = request.get_ref();
         let current_state = if idle.is_some() {
-            let attempt = self.server.limits.check_heartbeat(client_address(&request), id)?;
+            let attempt = self.server.limits.check_heartbeat(call.origin.client(), id)?;
             attempt.finish(AttemptOutcome::Accepted);
             None
         } else {
-            Some(self.authenticate(&request, &call, id, secret).await?)
+            Some(self.authenticate(&call, id, secret).await?)
         };
         let request = request.into_inner();
         let _share = self.clusters.acquire(request.id.clone())?;
@@ -115,7 +113,7 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitSecretsResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitSecretsRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&request, &call, id, secret).await?;
+        let state = self.authenticate(&call, id, secret).await?;
         let SubmitSecretsRequest { id, secret, rotation, cluster_secret, client_id, client_secret } =
             request.into_inner();
         let _share = self.clusters.acquire(id.clone())?;
@@ -146,7 +144,7 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitAccessResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitAccessRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&request, &call, id, secret).await?;
+        let state = self.authenticate(&call, id, secret).await?;
         require_feature(&state, Feature::AccessReports, "the access report")?;
         drop(state);
         let SubmitAccessRequest { id, secret, digest, index, is_last, facts } =
@@ -178,14 +176,8 @@ impl AgentService {
 
     /// The current state, if ID and secret are valid. Failures count towards the same rate limit as
     /// heartbeats with a wrong secret.
-    async fn authenticate<T: Sync>(
-        &self,
-        request: &Request<T>,
-        call: &Call,
-        id: &str,
-        secret: &str,
-    ) -> Result<State, Status> {
-        let attempt = self.server.limits.check_heartbeat(client_address(request), id)?;
+    async fn authenticate(&self, call: &Call, id: &str, secret: &str) -> Result<State, Status> {
+        let attempt = self.server.limits.check_heartbeat(call.origin.client(), id)?;
 
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
@@ -318,8 +310,4 @@ impl AgentService {
         }
         Ok(response)
     }
-}
-
-fn client_address<T>(request: &Request<T>) -> Option<IpAddr> {
-    request.extensions().get::<ClientAddress>().and_then(|origin| origin.0)
 }

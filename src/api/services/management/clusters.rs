@@ -123,7 +123,11 @@ pub(super) fn license_delivery(
     let management = view.state.management();
     Ok(GetLicenseDeliveryResponse {
         changed_at: management.license_changed().to_proto(),
-        pending: Some(view.sample(|id, cluster| management.is_license_pending(id, cluster))),
+        pending: Some(
+            view.sample(|id, cluster| {
+                management.is_license_pending(view.state.fleet(), id, cluster)
+            }),
+        ),
         time: view.now.to_proto(),
     })
 }
@@ -146,7 +150,9 @@ pub(super) async fn rotate_secrets(
         let mut ids = Vec::new();
         let mut requested = ClusterSample::default();
         let mut skipped = ClusterSample::default();
-        for (id, _) in view.members().filter(|(id, it)| query.matches(id, it, view.now)) {
+        for (id, _) in
+            view.members().filter(|(id, it)| query.matches(view.state.fleet(), id, it, view.now))
+        {
             if view.report(id).is_some() {
                 view.add_to(&mut requested, id);
                 ids.push(id.to_owned());

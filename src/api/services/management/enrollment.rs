@@ -163,7 +163,8 @@ fn heartbeat_revision(state: &State, id: &str) -> Option<u64> {
     {
         return Some(row.pachd_seen_us);
     }
-    Some(state.fleet().get(id)?.last_heartbeat.as_micros())
+    let fleet = state.fleet();
+    Some(fleet.last_heartbeat(fleet.get(id)?).as_micros())
 }
 
 fn attributes(

@@ -6,7 +6,7 @@ use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::incidents::{IncidentExt as _, UpdateExt as _};
 use crate::monitoring::Monitor;
-use crate::monitoring::alarms::disruption::{disruption_event, was_absent_at};
+use crate::monitoring::alarms::disruption::disruption_event;
 use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
 
 impl Monitor<'_> {
@@ -77,7 +77,7 @@ impl Monitor<'_> {
         if trouble == Trouble::Absence {
             // A cluster that stays away while most others are back has a cause of its own.
             return disruption.calm_since().is_none()
-                && was_absent_at(cluster, disruption.opened());
+                && self.evaluator().was_absent_at(cluster, disruption.opened());
         }
 
         let spells = self.evaluator().recent_spells(cluster, self.entry.time);
@@ -98,7 +98,7 @@ impl Monitor<'_> {
             if trouble == Trouble::Absence
                 && severity == Severity::Warning
                 && let Some(majority) = self.monitoring.absent_majority(&scope)
-                && was_absent_at(cluster, majority.since())
+                && self.evaluator().was_absent_at(cluster, majority.since())
             {
                 return Some(format!(
                     "absent-{}-{}",

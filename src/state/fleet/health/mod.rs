@@ -4,6 +4,7 @@ pub(crate) mod alarm;
 pub mod changes;
 pub mod conditions;
 pub mod counts;
+pub(crate) mod learned_interval;
 pub(crate) mod protection;
 pub mod record;
 pub mod status;

@@ -5,18 +5,17 @@ use std::time::Duration;
 use muster_log as log;
 
 use super::alarm::Alarm;
+use super::learned_interval::LearnedInterval;
 use super::status::Status;
 use super::timeline::Timeline;
+use crate::fleet::arrivals::Arrivals;
 use crate::time::LogTime;
 
-/// Number of stored gaps between heartbeats.
-pub(crate) const GAPS: usize = 8;
 /// Number of stored changes of the state.
 const CHANGES_MAX: usize = 20;
 
 /// The expected interval of a cluster that was never learned or set: Pachyderm's.
 pub(crate) const INTERVAL_DEFAULT_MS: u64 = 3_600_000;
-const LEARNED_MS_MAX: u32 = 24 * 3_600_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of a small record")]
@@ -42,28 +41,10 @@ pub struct ClusterHealth {
     pub has_probe_warning: bool,
     /// The cluster has an open incident.
     pub has_incidents: bool,
-    /// Number of last gaps from which the interval can be learned.
+    /// The fields of the [`LearnedInterval`], whose padding would make each cluster larger.
     regular_gaps: u8,
     learned_ms: u32,
-    /// Times between the last heartbeats, newest first; zero = none.
-    gaps: [ShortGap; GAPS],
     pub(crate) irregular: Option<Box<Irregularities>>,
-}
-
-/// A duration in only two bytes, because there can be a million clusters. The low 11 bits are the
-/// leading bits of the milliseconds, and the high bits are their shift. The error is below 0.1 %.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ShortGap(u16);
-
-impl ShortGap {
-    fn new(milliseconds: u32) -> ShortGap {
-        let shift = (u32::BITS - milliseconds.leading_zeros()).saturating_sub(11);
-        ShortGap(u16::try_from((milliseconds >> shift) | (shift << 11)).unwrap_or(u16::MAX))
-    }
-
-    fn milliseconds(self) -> u32 {
-        u32::from(self.0 & 0x7ff) << (self.0 >> 11)
-    }
 }
 
 /// What only clusters with problems or with an agent have.
@@ -120,14 +101,6 @@ impl MaintenanceAbsence {
     }
 }
 
-/// Whether the time between two heartbeats shows the interval of their cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GapKind {
-    Regular,
-    /// The cluster was restarted, or the group had an outage.
-    Irregular,
-}
-
 /// Where the expected interval comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IntervalSource {
@@ -146,47 +119,13 @@ impl ClusterHealth {
         }
     }
 
-    /// Milliseconds between the last heartbeats, newest first.
-    pub fn gaps_ms(&self) -> impl Iterator<Item = u32> {
-        self.gaps.into_iter().map(ShortGap::milliseconds).take_while(|gap| *gap > 0)
+    pub(crate) fn learned_interval(&self) -> LearnedInterval {
+        LearnedInterval { milliseconds: self.learned_ms, regular_gaps: self.regular_gaps }
     }
 
-    /// Stores the time between two heartbeats. Returns whether that changes the learned interval.
-    pub(crate) fn add_gap(&mut self, gap: Duration, kind: GapKind) -> bool {
-        let is_regular = kind == GapKind::Regular;
-        let gap = u32::try_from(gap.as_millis()).unwrap_or(u32::MAX).max(1);
-        self.gaps.rotate_right(1);
-        self.gaps[0] = ShortGap::new(gap);
-        self.regular_gaps = if is_regular { (self.regular_gaps + 1).min(8) } else { 0 };
-
-        let is_known_short = (1..INTERVAL_DEFAULT_MS).contains(&self.learned_ms.into());
-        if is_regular && is_known_short && gap / 2 > self.learned_ms {
-            // The short interval was learned from regular restarts, or from an agent.
-            self.learned_ms = 0;
-            return true;
-        }
-        self.learn_interval()
-    }
-
-    /// Adopts the median gap as the interval, if all gaps are regular and similar. Returns whether
-    /// the learned interval has changed.
-    fn learn_interval(&mut self) -> bool {
-        if usize::from(self.regular_gaps) < GAPS {
-            return false;
-        }
-
-        let mut sorted = self.gaps.map(ShortGap::milliseconds);
-        sorted.sort_unstable();
-        let [shortest, .., longest] = sorted;
-        let median = sorted[GAPS / 2];
-
-        let agree = |a: u32, b: u32| a.abs_diff(b) <= median / 5;
-        let learned = median.min(LEARNED_MS_MAX).next_multiple_of(1000);
-        if !agree(shortest, longest) || agree(learned, self.learned_ms) {
-            return false;
-        }
-        self.learned_ms = learned;
-        true
+    pub(crate) fn set_learned_interval(&mut self, learned: LearnedInterval) {
+        self.learned_ms = learned.milliseconds;
+        self.regular_gaps = learned.regular_gaps;
     }
 
     /// Whether the cluster was not heard for a long time, most of which is excused.
@@ -228,6 +167,12 @@ impl ClusterHealth {
         self.in_maintenance = false;
         self.notified = false;
         self.overdue = false;
+    }
+
+    /// Whether the cluster is healthy, and nothing of an earlier problem is left for a heartbeat to end.
+    pub(crate) fn is_settled(&self) -> bool {
+        let has_remains = self.alerted || self.in_maintenance || self.notified || self.overdue;
+        self.status == Status::Healthy && !has_remains && self.available_until() == LogTime::NEVER
     }
 
     /// Whether problems start and end too often, and when that must be evaluated again. Flapping
@@ -274,13 +219,8 @@ impl ClusterHealth {
         self.irregular.as_ref().map_or(MaintenanceAbsence::None, |it| it.maintenance_absence)
     }
 
+    /// The gaps so far no longer count for the learned interval.
     pub(crate) fn forget_gaps(&mut self) {
-        self.gaps = [ShortGap::default(); GAPS];
-        self.regular_gaps = 0;
-    }
-
-    pub(crate) fn reset_learned_interval(&mut self) {
-        self.learned_ms = 0;
         self.regular_gaps = 0;
     }
 
@@ -293,12 +233,7 @@ impl ClusterHealth {
         self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.secret_rejected)
     }
 
-    pub(crate) fn load(record: &log::ClusterHealth, derived: Status) -> ClusterHealth {
-        let mut gaps = [ShortGap::default(); GAPS];
-        for (gap, stored) in gaps.iter_mut().zip(record.gaps_ms.iter()) {
-            *gap = ShortGap::new(*stored);
-        }
-
+    pub(crate) fn load(record: &log::ClusterHealth, last_heartbeat: LogTime) -> ClusterHealth {
         let irregular = Irregularities {
             changes: record.changes_us.iter().copied().map(LogTime::from_micros).collect(),
             secret_rejected: record.secret_rejected(),
@@ -313,7 +248,7 @@ impl ClusterHealth {
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
-            status: Status::from_proto(record.status()).unwrap_or(derived),
+            status: Status::from_proto(record.status()).unwrap_or(derived_status(last_heartbeat)),
             since: record.since(),
             alerted: record.alerted,
             notified: record.notified,
@@ -326,13 +261,13 @@ impl ClusterHealth {
             has_incidents: record.has_incidents,
             regular_gaps: u8::try_from(record.regular_gaps).unwrap_or(0).min(8),
             learned_ms: record.learned_ms,
-            gaps,
             irregular: (irregular != Irregularities::default()).then(|| Box::new(irregular)),
         }
     }
 
     /// None if the cluster has only the state that follows from the last heartbeat.
-    pub(crate) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
+    pub(crate) fn to_proto(&self, arrivals: Arrivals) -> Option<log::ClusterHealth> {
+        let derived = derived_status(arrivals.last);
         let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
         let record = log::ClusterHealth {
             status: if self.status == derived { 0 } else { self.status.to_proto().into() },
@@ -340,7 +275,7 @@ impl ClusterHealth {
             alerted: self.alerted,
             notified: self.notified,
             flapping: self.flapping,
-            gaps_ms: self.gaps_ms().collect(),
+            gaps_ms: arrivals.gaps_ms().collect(),
             learned_ms: self.learned_ms,
             changes_us: irregular.changes.iter().map(|at| at.as_micros()).collect(),
             secret_rejected_us: irregular.secret_rejected.as_micros(),
@@ -367,41 +302,14 @@ impl ClusterHealth {
     }
 }
 
+/// The state without further information.
+fn derived_status(last_heartbeat: LogTime) -> Status {
+    if last_heartbeat == LogTime::NEVER { Status::Pending } else { Status::Healthy }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn short_gaps_are_almost_exact() {
-        for milliseconds in [1, 2047, 2048, 3_600_123, u32::MAX] {
-            let short = ShortGap::new(milliseconds);
-            assert!(milliseconds - short.milliseconds() <= milliseconds / 1000);
-            assert_eq!(ShortGap::new(short.milliseconds()), short, "the same after a snapshot");
-        }
-    }
-
-    #[test]
-    fn the_interval_is_learned_from_eight_regular_gaps() {
-        let mut health = ClusterHealth::default();
-        for number in 0..7 {
-            assert!(!health.add_gap(Duration::from_secs(600 + number), GapKind::Regular));
-        }
-        assert!(
-            !health.add_gap(Duration::from_secs(5), GapKind::Irregular),
-            "the cluster was restarted"
-        );
-        for _ in 0..7 {
-            assert!(!health.add_gap(Duration::from_mins(10), GapKind::Regular));
-        }
-        assert_eq!(health.learned_interval_ms(), (3_600_000, IntervalSource::Default));
-        assert!(health.add_gap(Duration::from_mins(10), GapKind::Regular));
-        assert_eq!(health.learned_interval_ms(), (600_000, IntervalSource::Learned));
-        assert!(!health.add_gap(Duration::from_secs(620), GapKind::Regular), "almost the same");
-        assert!(
-            !health.add_gap(Duration::from_mins(15), GapKind::Regular),
-            "the gaps do not agree"
-        );
-    }
 
     #[test]
     fn flapping_starts_with_six_changes_and_ends_with_two() {

@@ -18,7 +18,7 @@ use crate::incidents::changes::Start;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
 use crate::level::Feature;
 use crate::monitoring::muster_health::disconnection::region_event;
-use crate::monitoring::{Monitor, Monitoring};
+use crate::monitoring::{Evaluator, Monitor, Monitoring};
 use crate::time::LogTime;
 
 const ONLY_OTHER_TIERS: &str = "production works again, but most clusters still have trouble, and their own incidents stay open";
@@ -233,7 +233,7 @@ impl Monitor<'_> {
         // A cluster that stays in trouble while most others are back has a cause of its own.
         let lasts = disruption.calm_since().is_none();
         if trouble == Trouble::Absence {
-            return lasts && was_absent_at(cluster, began);
+            return lasts && self.evaluator().was_absent_at(cluster, began);
         }
         if start.has_new_trouble {
             // A further symptom reaches the clusters of one outage at different times.
@@ -258,7 +258,7 @@ impl Monitor<'_> {
             if trouble == Trouble::Absence
                 && severity == Severity::Warning
                 && let Some(majority) = self.monitoring.absent_majority(&scope)
-                && was_absent_at(cluster, majority.since())
+                && self.evaluator().was_absent_at(cluster, majority.since())
             {
                 return Some(format!(
                     "absent-{}-{}",
@@ -289,9 +289,11 @@ impl Monitoring {
     }
 }
 
-/// Whether the last good heartbeat of an absent cluster precedes this time.
-pub(crate) fn was_absent_at(cluster: &Cluster, time: LogTime) -> bool {
-    cluster.last_seen().known().is_some_and(|seen| seen <= time)
+impl Evaluator<'_> {
+    /// Whether the last good heartbeat of an absent cluster precedes this time.
+    pub(crate) fn was_absent_at(self, cluster: &Cluster, time: LogTime) -> bool {
+        self.last_seen(cluster).known().is_some_and(|seen| seen <= time)
+    }
 }
 
 pub(crate) fn disruption_event(

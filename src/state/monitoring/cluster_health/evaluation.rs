@@ -13,9 +13,10 @@ use muster_log::{ConditionKind, FleetEventKind};
 
 use crate::earlier_levels::monitoring::level2::heartbeats::interval_ms_at_level_2;
 use crate::fleet::Cluster;
+use crate::fleet::arrivals::{Arrivals, GAPS};
 use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::record::{
-    ClusterHealth, GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
+    ClusterHealth, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
 };
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::{CurrentDowntime, Liveness, Outage};
@@ -181,8 +182,9 @@ impl Evaluator<'_> {
     ) {
         new.overdue = new.status != Status::Lost
             && (cluster.health.overdue || next.is_due_or_schedule(self.overdue_at(cluster), now));
-        new.restarting =
-            self.restarts_until(cluster).is_some_and(|end| !next.is_due_or_schedule(end, now));
+        new.restarting = self
+            .restarts_until(cluster, self.arrivals.of(cluster))
+            .is_some_and(|end| !next.is_due_or_schedule(end, now));
         new.rejected =
             self.rejected_until(cluster).is_some_and(|end| !next.is_due_or_schedule(end, now));
         new.has_probe_warning = cluster.needs_probe_warning();
@@ -208,12 +210,12 @@ impl Evaluator<'_> {
     /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
     /// registration had been a heartbeat.
     fn overdue_at(self, cluster: &Cluster) -> LogTime {
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             let absence = self.absence_since(cluster, cluster.created_at);
             let lost = absence.next_status(Status::Missing, LogTime::NEVER);
             return lost.map_or(LogTime::NEVER, |(_, at)| at);
         }
-        self.unobserved_at(cluster, cluster.last_seen())
+        self.unobserved_at(cluster, self.last_seen(cluster))
     }
 
     /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
@@ -235,7 +237,7 @@ impl Evaluator<'_> {
     }
 
     /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
-    pub(crate) fn restarts_until(self, cluster: &Cluster) -> Option<LogTime> {
+    pub(crate) fn restarts_until(self, cluster: &Cluster, arrivals: Arrivals) -> Option<LogTime> {
         if cluster.report.is_some() || !self.entry.has(Feature::Incidents) {
             return None;
         }
@@ -243,9 +245,9 @@ impl Evaluator<'_> {
         let longest = self.interval(cluster).divided_by(RESTART_FACTOR);
         // Shorter gaps are retries, or come from several pods.
         let restarts = self.grace().divided_by(12)..longest;
-        let gaps = cluster.health.gaps_ms().map(|gap| Duration::from_millis(gap.into()));
+        let gaps = arrivals.gaps_ms().map(|gap| Duration::from_millis(gap.into()));
         let is_restarting = gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS;
-        is_restarting.then(|| cluster.last_heartbeat + longest)
+        is_restarting.then(|| arrivals.last + longest)
     }
 
     /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
@@ -266,7 +268,7 @@ impl Evaluator<'_> {
     }
 
     fn evaluate_status(self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> Status {
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             return Status::Pending;
         }
 
@@ -315,7 +317,7 @@ impl Evaluator<'_> {
 
     /// When the first heartbeat after a maintenance that has `ended` counts as missing.
     fn return_deadline(self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
-        let last_due = ended - (ended - cluster.last_seen()).remainder(self.interval(cluster));
+        let last_due = ended - (ended - self.last_seen(cluster)).remainder(self.interval(cluster));
 
         let absence = self.absence_since(cluster, last_due);
         let (_, late_at) = absence.next_status(Status::Healthy, LogTime::NEVER)?;
@@ -332,7 +334,7 @@ impl Evaluator<'_> {
 
     /// The time since the last heartbeat of a cluster that is available.
     pub fn absence(self, cluster: &Cluster) -> Absence {
-        self.absence_since(cluster, cluster.last_seen())
+        self.absence_since(cluster, self.last_seen(cluster))
     }
 
     pub(crate) fn absence_since(self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {

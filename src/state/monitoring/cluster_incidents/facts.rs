@@ -300,8 +300,11 @@ impl Evaluator<'_> {
         let (reason, last_problem) = self.reported_problems(cluster, &cause);
 
         // The heartbeats that have reported that problem are not missing.
-        let last_seen =
-            if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
+        let last_seen = if last_problem.is_some() {
+            self.last_report(cluster)
+        } else {
+            self.last_seen(cluster)
+        };
         let last_seen = last_seen.max(cluster.created_at);
 
         let event = FleetEvent {

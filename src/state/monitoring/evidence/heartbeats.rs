@@ -4,6 +4,9 @@
 //! heartbeat passes three steps here. `merge_senders` adds what only the other sender knows, and
 //! `observe_heartbeat` updates the health. If more than the time has changed, `finish_heartbeat`
 //! then updates the counts, the timeline and the incidents.
+//!
+//! Most heartbeats skip these steps, because [`super::repetition`] sees that they would change
+//! nothing. If a step changes the cluster in a new case, that module must exclude the case.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,9 +15,10 @@ use std::time::Duration;
 use muster_log::{AgentReport, Beat};
 
 use crate::fleet::Cluster;
+use crate::fleet::arrivals::Arrivals;
 use crate::fleet::attributes::Report;
 use crate::fleet::health::counts::CountedBy;
-use crate::fleet::health::record::GapKind;
+use crate::fleet::health::learned_interval::{GapKind, LearnedInterval};
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
@@ -29,10 +33,6 @@ const LOCKED_OUT_TIME: Duration = Duration::from_mins(75);
 /// How long region and labels outlast their agent, while pachd sends heartbeats: longer than a
 /// maintenance of the agent.
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_hours(24);
-
-/// A heartbeat that follows the previous one sooner is never routine. Its agent has a reason to hurry, or
-/// an interval against which a delay would count.
-const ROUTINE_GAP_MIN: Duration = Duration::from_secs(30);
 
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
@@ -49,6 +49,14 @@ pub(crate) struct HeartbeatChange {
     pub(crate) auth_changed: bool,
 }
 
+/// What follows from the time between two heartbeats.
+pub(super) struct GapEffect {
+    pub(super) arrivals: Arrivals,
+    pub(super) learned: LearnedInterval,
+    /// Whether the cluster must be evaluated again.
+    pub(super) needs_evaluation: bool,
+}
+
 impl Evaluator<'_> {
     /// Completes a heartbeat of pachd with the report of the agent, and one of the agent with what
     /// only pachd knows.
@@ -63,7 +71,7 @@ impl Evaluator<'_> {
         };
 
         if let Some(report) = self.correct_report(cluster, report, now) {
-            let corrected = Beat { report: Some(report.clone()), ..heartbeat.clone() };
+            let corrected = Beat { report: Some(Box::new(report.clone())), ..heartbeat.clone() };
             let merged = complete_agent_heartbeat(cluster, &corrected, &report, now);
             return Cow::Owned(merged.into_owned());
         }
@@ -82,18 +90,19 @@ impl Evaluator<'_> {
             return Cow::Borrowed(heartbeat);
         };
 
+        let last_heartbeat = self.last_heartbeat(cluster);
         let irregular = cluster.health.irregular.get_or_insert_default();
         if irregular.agent_seen == LogTime::NEVER {
-            irregular.agent_seen = cluster.last_heartbeat;
+            irregular.agent_seen = last_heartbeat;
         }
         let agent_seen = irregular.agent_seen;
         let is_agent_running = self.absence_since(cluster, agent_seen).status(now) < Status::Late;
         if is_agent_running || self.waits_for_agent(cluster, now) {
-            return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
+            return Cow::Owned(Beat { report: Some(Box::new(report)), ..heartbeat.clone() });
         }
 
         // The agent has stopped: from now on, only the heartbeats of pachd are expected.
-        cluster.health.reset_learned_interval();
+        cluster.health.set_learned_interval(LearnedInterval::default());
         if agent_seen + REPORT_LIFETIME < now {
             cluster.health.change_irregular(|it| it.agent_seen = LogTime::NEVER);
             return Cow::Borrowed(heartbeat);
@@ -101,18 +110,17 @@ impl Evaluator<'_> {
         report.interval_ms = 0;
         report.problem = String::new();
         report.probes.clear();
-        Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
+        Cow::Owned(Beat { report: Some(Box::new(report)), ..heartbeat.clone() })
     }
 
-    /// Updates the health of a cluster before its heartbeat is stored. Returns `None` in the usual
-    /// case that only the time of the last heartbeat changes.
+    /// Updates the health of a cluster before its heartbeat is stored. Returns the arrivals with this
+    /// heartbeat, and the change if the cluster must be evaluated again.
     pub(crate) fn observe_heartbeat(
         self,
         cluster: &mut Cluster,
         heartbeat: &Beat,
         now: LogTime,
-    ) -> Option<Box<HeartbeatChange>> {
-        let is_first = cluster.last_heartbeat == LogTime::NEVER;
+    ) -> (Arrivals, Option<HeartbeatChange>) {
         let mut change = None;
         let mut is_faster = false;
         let may_change = cluster.health.status != Status::Healthy
@@ -132,37 +140,21 @@ impl Evaluator<'_> {
         if is_faster {
             // At the interval of a new agent, the earlier gaps would show as missed heartbeats.
             cluster.health.forget_gaps();
-        } else if !is_first {
-            let has_changed = self.observe_gap(cluster, now);
-            if has_changed && change.is_none() {
-                change = Some(HeartbeatChange::new(cluster.counted_by(), cluster));
-            }
         }
-        change.map(Box::new)
-    }
-
-    /// Whether the heartbeat only confirms what is stored: the agent of a working cluster repeats its
-    /// report. A replica may decide that from an old state, because only the speed of the write depends on it.
-    pub fn is_routine(self, cluster: &Cluster, heartbeat: &Beat, now: LogTime) -> bool {
-        let (Some(report), Some(stored)) = (&heartbeat.report, &cluster.report) else {
-            return false;
-        };
-        if now - cluster.last_heartbeat < ROUTINE_GAP_MIN {
-            return false;
+        if is_faster || !cluster.has_sent_heartbeat() {
+            return (Arrivals::only(now), change);
         }
 
-        let is_working = cluster.health.status == Status::Healthy
-            && !cluster.health.overdue
-            && cluster.problem().is_empty()
-            && !self.is_unsettled(cluster);
-        let is_unchanged = Report::load(report) == **stored
-            && cluster.version() == heartbeat.version
-            && cluster.auth_enabled == heartbeat.auth_enabled;
-        is_working && is_unchanged
+        let gap = self.gap_effect(cluster, now);
+        cluster.health.set_learned_interval(gap.learned);
+        if gap.needs_evaluation && change.is_none() {
+            change = Some(HeartbeatChange::new(cluster.counted_by(), cluster));
+        }
+        (gap.arrivals, change)
     }
 
     /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.
-    fn is_unsettled(self, cluster: &Cluster) -> bool {
+    pub(super) fn is_unsettled(self, cluster: &Cluster) -> bool {
         if !self.entry.has(Feature::Timelines) {
             return false;
         }
@@ -170,21 +162,25 @@ impl Evaluator<'_> {
         cluster.health.timeline().liveness() != Liveness::Up || cluster.health.alarm().is_some()
     }
 
-    /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
-    /// again.
-    fn observe_gap(self, cluster: &mut Cluster, now: LogTime) -> bool {
-        let gap = now - cluster.last_heartbeat;
+    /// Judges the time from the previous heartbeat until `now`.
+    pub(super) fn gap_effect(self, cluster: &Cluster, now: LogTime) -> GapEffect {
+        let previous = self.arrivals.of(cluster);
+        let gap = now - previous.last;
         let was_available =
-            self.monitoring.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
+            self.monitoring.outages.is_available(cluster.region(), previous.last, now);
         let is_regular = gap >= self.grace().divided_by(2) && was_available;
         let kind = if is_regular { GapKind::Regular } else { GapKind::Irregular };
 
-        let has_new_interval = cluster.health.add_gap(gap, kind);
+        let arrivals = previous.followed_by(now);
+        let known = cluster.health.learned_interval();
+        let learned = known.after(gap, kind, arrivals);
+
         // An outage stops being an excuse when the agent reports a problem.
         let ends_excuse = !was_available && !cluster.problem().is_empty();
-        has_new_interval
-            || self.restarts_until(cluster).is_some() != cluster.health.restarting
-            || ends_excuse
+        let needs_evaluation = learned.milliseconds != known.milliseconds
+            || self.restarts_until(cluster, arrivals).is_some() != cluster.health.restarting
+            || ends_excuse;
+        GapEffect { arrivals, learned, needs_evaluation }
     }
 
     /// Stores the report of a heartbeat, and updates the state. Returns what has changed.
@@ -197,19 +193,19 @@ impl Evaluator<'_> {
     ) -> Option<HeartbeatChange> {
         let notified = cluster.health.notified;
         let was_overdue = cluster.health.overdue;
-        let absence = now - self.recorded_outage_start(cluster).unwrap_or(cluster.last_seen());
-        let is_first = cluster.last_heartbeat == LogTime::NEVER;
+        let absence = now - self.recorded_outage_start(cluster).unwrap_or(self.last_seen(cluster));
+        let is_first = !cluster.has_sent_heartbeat();
         let old_interval = self.interval(cluster);
         let was_available = cluster.health.available_until() == LogTime::NEVER;
 
-        let report = heartbeat.report.as_ref().map(Report::load);
+        let report = heartbeat.report.as_deref().map(Report::load);
         if cluster.report.as_deref() != report.as_ref() {
             cluster.report = report.map(Arc::new);
         }
         let has_problem = !cluster.problem().is_empty();
         if self.waits_for_agent(cluster, now) {
             // The state continues to count from the last good heartbeat of the agent.
-            let last_seen = cluster.last_seen();
+            let last_seen = self.last_seen(cluster);
             cluster.health.irregular.get_or_insert_default().available_until = last_seen;
         } else if has_problem {
             self.observe_problem(cluster, now);
@@ -248,11 +244,11 @@ impl Evaluator<'_> {
         if is_new_problem {
             // The agent may be new, and then the last heartbeat was sent at another interval.
             let interval = self.interval(cluster);
-            let last_seen = cluster.last_heartbeat.max(now - interval);
+            let last_seen = self.last_heartbeat(cluster).max(now - interval);
             cluster.health.irregular.get_or_insert_default().available_until = last_seen;
         }
 
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             cluster.health.set_status(Status::Healthy, now);
             cluster.health.overdue = false;
             if self.entry.has(Feature::Incidents) {
@@ -290,7 +286,7 @@ fn complete_agent_heartbeat<'a>(
     }
 
     let mut merged = Beat { client_id: cluster.client_id().to_owned(), ..heartbeat.clone() };
-    if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
+    if !report.problem.is_empty() && cluster.has_sent_heartbeat() {
         cluster.version().clone_into(&mut merged.version);
         merged.auth_enabled = cluster.auth_enabled;
     }

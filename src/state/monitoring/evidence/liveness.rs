@@ -29,7 +29,7 @@ impl Evaluator<'_> {
         if self.is_pachd_ignored(cluster) {
             return cluster.health.agent_seen();
         }
-        cluster.last_heartbeat
+        self.last_heartbeat(cluster)
     }
 
     /// Whether the last heartbeat came from pachd, although Muster expects those of an agent. An
@@ -100,7 +100,7 @@ impl Evaluator<'_> {
         if cluster.health.is_locked_out() {
             return Liveness::Down(Component::Registration);
         }
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             return cluster.health.timeline().liveness();
         }
 
@@ -142,7 +142,7 @@ impl Evaluator<'_> {
 
         match liveness {
             Liveness::Up => Vec::new(),
-            Liveness::Excused if cluster.last_heartbeat == LogTime::NEVER => {
+            Liveness::Excused if !cluster.has_sent_heartbeat() => {
                 vec![excused_period(DowntimeCause::NotStarted, last_report)]
             }
             Liveness::Excused => vec![excused_period(DowntimeCause::Excused, due)],
@@ -184,12 +184,7 @@ impl Evaluator<'_> {
             cluster.health.change_irregular(|it| it.has_ignored_report = false);
         }
 
-        // A probe that cannot run, as after a restart of the agent, does not show that its warning
-        // is over.
-        let earlier = cluster.report.iter().flat_map(|earlier| &earlier.probes);
-        for warning in earlier.filter(|probe| has_outcome(probe, ProbeOutcome::Warning)) {
-            let is_open = |probe: &ProbeResult| probe.name == warning.name && is_undecided(probe);
-            let Some(position) = report.probes.iter().position(is_open) else { continue };
+        for (position, warning) in undecided_warnings(cluster, report) {
             let probes = &mut corrected.get_or_insert_with(|| report.clone()).probes;
             if let Some(probe) = probes.get_mut(position) {
                 probe.clone_from(warning);
@@ -270,6 +265,20 @@ impl Monitor<'_> {
                 .modify(&id, |cluster| cluster.health.timeline_mut().excuse(outage, interval, now));
         }
     }
+}
+
+/// The stored warnings whose probes have no result in `report`, each with its position there. A probe
+/// that cannot run, as after a restart of the agent, does not show that its warning is over.
+pub(super) fn undecided_warnings<'a>(
+    cluster: &'a Cluster,
+    report: &'a AgentReport,
+) -> impl Iterator<Item = (usize, &'a ProbeResult)> {
+    let earlier = cluster.report.iter().flat_map(|earlier| &earlier.probes);
+    let warnings = earlier.filter(|probe| has_outcome(probe, ProbeOutcome::Warning));
+    warnings.filter_map(|warning| {
+        let is_open = |probe: &ProbeResult| probe.name == warning.name && is_undecided(probe);
+        Some((report.probes.iter().position(is_open)?, warning))
+    })
 }
 
 fn has_outcome(probe: &ProbeResult, outcome: ProbeOutcome) -> bool {

@@ -6,3 +6,4 @@ pub mod heartbeats;
 pub(super) mod liveness;
 mod outage;
 pub mod recent_heartbeats;
+mod repetition;

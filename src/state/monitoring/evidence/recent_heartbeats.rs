@@ -23,18 +23,18 @@ pub enum HeartbeatResult {
 impl Evaluator<'_> {
     /// The last heartbeats of a cluster that were received or expected, newest first.
     pub fn heartbeats(self, cluster: &Cluster, now: LogTime) -> Vec<(LogTime, HeartbeatResult)> {
-        if cluster.last_heartbeat == LogTime::NEVER {
+        if !cluster.has_sent_heartbeat() {
             return Vec::new();
         }
 
-        let absence = self.absence_since(cluster, cluster.last_heartbeat);
+        let absence = self.absence_since(cluster, self.last_heartbeat(cluster));
         let beyond_slack = now - absence.slack() - TICK - absence.last_seen;
         let absent_count = beyond_slack.whole(absence.interval);
         let mut heartbeats = absent(&absence, absent_count);
 
         // Only the gaps are stored, so each earlier arrival is computed from the next one.
-        let mut arrival = cluster.last_heartbeat;
-        for gap in cluster.health.gaps_ms() {
+        let mut arrival = self.last_heartbeat(cluster);
+        for gap in self.arrivals.of(cluster).gaps_ms() {
             let previous = arrival - Duration::from_millis(gap.into());
             let absence = self.absence_since(cluster, previous);
             let number = nearest_expected(&absence, arrival);

@@ -100,7 +100,8 @@ impl Monitor<'_> {
             self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id)).take(WITNESSES_MAX)
         {
             let Some(period) = cluster.health.timeline().current() else {
-                working += usize::from(cluster.has_agent() || cluster.last_heartbeat > opened);
+                working +=
+                    usize::from(cluster.has_agent() || self.fleet.last_heartbeat(cluster) > opened);
                 continue;
             };
             match Liveness::of(period) {

@@ -126,8 +126,9 @@ impl World {
             "sync" => self.news(line.words[1]),
             "pending" => {
                 let clusters = state.fleet().iter();
-                let pending =
-                    clusters.filter(|(id, it)| state.management().is_license_pending(id, it));
+                let pending = clusters.filter(|(id, it)| {
+                    state.management().is_license_pending(state.fleet(), id, it)
+                });
                 format!("[{}]", pending.map(|(id, _)| id).collect::<Vec<_>>().join(" "))
             }
             "lost-locks" => format!("{:?}", state.management().orphaned_locks()),

@@ -71,7 +71,10 @@ pub(super) fn list(
         Ok(0) | Err(_) => PAGE_MAX,
         Ok(size) => size.min(PAGE_MAX),
     };
-    let clusters = || view.members().filter(|(id, cluster)| query.matches(id, cluster, view.now));
+    let clusters = || {
+        view.members()
+            .filter(|(id, cluster)| query.matches(view.state.fleet(), id, cluster, view.now))
+    };
 
     let mut page = ListAccessResponse { time: view.now.to_proto(), ..Default::default() };
     if request.page_token.is_empty() {
@@ -144,7 +147,8 @@ pub(super) async fn refresh(
     let query = Query::new(request.filter.as_ref(), "")?;
     let select = move |view: &View<'_>| {
         let managed = view.members().filter(|(id, _)| view.report(id).is_some());
-        let matching = managed.filter(|(id, cluster)| query.matches(id, cluster, view.now));
+        let matching = managed
+            .filter(|(id, cluster)| query.matches(view.state.fleet(), id, cluster, view.now));
         Ok(matching.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
     };
     let ids = service.search(&call, state, select).await?;

@@ -1,13 +1,13 @@
 //! How heartbeats are stored, and when the next one is expected. Level 1 monitors nothing.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_log::{Beat, BeatOutcome};
 
-use crate::fleet::Cluster;
+use crate::fleet::arrivals::Arrivals;
 use crate::fleet::health::record::IntervalSource;
 use crate::fleet::health::status::Status;
+use crate::fleet::{Cluster, SharedCluster};
 use crate::level::Feature;
 use crate::monitoring::evidence::absence::Absence;
 use crate::monitoring::evidence::heartbeats::HeartbeatChange;
@@ -23,34 +23,37 @@ impl Monitor<'_> {
         secret: &Digest,
     ) -> BeatOutcome {
         let now = self.entry.time;
-        let Some(cluster) = self.fleet.clusters.get_mut(heartbeat.id.as_str()).map(Arc::make_mut)
+        let Some(cluster) =
+            self.fleet.clusters.get_mut(heartbeat.id.as_str()).map(SharedCluster::make_mut)
         else {
             return BeatOutcome::IdOrSecretInvalid;
         };
         cluster.use_secret(secret, false, now);
-        let change = if self.entry.has(Feature::FleetMonitoring) {
+        let (arrivals, change) = if self.entry.has(Feature::FleetMonitoring) {
             let evaluator = Evaluator {
                 entry: self.entry,
+                arrivals: &self.fleet.arrivals,
                 incidents: self.incidents,
                 monitoring: self.monitoring,
             };
             evaluator.observe_heartbeat(cluster, heartbeat, now)
         } else {
-            observe_heartbeat_at_level_1(cluster)
+            (Arrivals::only(now), observe_heartbeat_at_level_1(cluster))
         };
-        cluster.store_heartbeat(heartbeat, now);
+        cluster.store_heartbeat(heartbeat);
+        self.fleet.arrivals.store(cluster, arrivals);
         if let Some(change) = change {
-            self.finish_heartbeat(&heartbeat.id, *change);
+            self.finish_heartbeat(&heartbeat.id, change);
         }
         BeatOutcome::Recorded
     }
 }
 
-fn observe_heartbeat_at_level_1(cluster: &mut Cluster) -> Option<Box<HeartbeatChange>> {
+fn observe_heartbeat_at_level_1(cluster: &mut Cluster) -> Option<HeartbeatChange> {
     let before = cluster.counted_by();
     cluster.health.status = Status::Healthy;
     let has_changed = before.status != Status::Healthy;
-    has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)))
+    has_changed.then(|| HeartbeatChange::new(before, cluster))
 }
 
 impl Evaluator<'_> {

@@ -38,9 +38,10 @@ impl State {
     fn problems_at_level_2(&self) -> impl Iterator<Item = Incident> {
         use FleetEventKind as Event;
         let monitoring = &self.monitoring;
-        let critical = |kind, event, (region, since): (&str, LogTime)| {
+        let arrivals = &self.fleet.arrivals;
+        let critical = move |kind, event, (region, since): (&str, LogTime)| {
             let event = region_event(event, Severity::Critical, region);
-            opened(new_incident(kind, region, &event, None), event, since)
+            opened(new_incident(kind, region, &event, None, arrivals), event, since)
         };
 
         let quarantine = self.quarantine.since().map(move |since| {
@@ -67,7 +68,11 @@ impl State {
             let cluster = self.fleet.get(id).filter(|it| it.health.alerted)?;
             let kind = IncidentKind::ClusterUnheard;
             let event = self.evaluator().problem_event(id, cluster)?;
-            Some(opened(new_incident(kind, id, &event, Some(cluster)), event, cluster.health.since))
+            Some(opened(
+                new_incident(kind, id, &event, Some(cluster), arrivals),
+                event,
+                cluster.health.since,
+            ))
         });
 
         quarantine.into_iter().chain(fleet).chain(regions).chain(disconnected).chain(clusters)

@@ -34,9 +34,9 @@ impl Evaluator<'_> {
             return self.absence(cluster).expected_at(1);
         }
         let health = &cluster.health;
-        let mut outages = self.excusing_outages(cluster, cluster.last_seen());
+        let mut outages = self.excusing_outages(cluster, self.last_seen(cluster));
         outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
-        Absence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
+        Absence::new(self.last_seen(cluster), self.interval(cluster), self.grace(), outages)
             .unexcused_at(1)
     }
 }

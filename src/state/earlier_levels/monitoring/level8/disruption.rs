@@ -181,7 +181,13 @@ impl Monitor<'_> {
         }
         // A less severe event opens a new incident.
         let severity = event.severity();
-        let new = new_incident(IncidentKind::ClusterUnheard, &event.subject, event, Some(cluster));
+        let new = new_incident(
+            IncidentKind::ClusterUnheard,
+            &event.subject,
+            event,
+            Some(cluster),
+            &self.fleet.arrivals,
+        );
         let open = self.incidents.find_open(IncidentKind::ClusterUnheard, &event.subject);
         let incident = open.filter(|it| it.severity() <= severity).map_or(&new, AsRef::as_ref);
 

@@ -1,0 +1,140 @@
+//! `license_v2.API/Heartbeat`: a cluster reports that it runs, and gets the license.
+
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use bytes::Bytes;
+use metrics::{Counter, Histogram};
+use muster_actors::heartbeat;
+use muster_base::net::rate_limits::AttemptOutcome;
+use muster_log::{Beat, RejectionKind};
+use muster_pachyderm::enterprise_v2::LicenseRecord;
+use muster_pachyderm::license_v2::{HeartbeatRequest, HeartbeatResponse};
+use muster_replica::CallError;
+use muster_replica::heartbeats::HeartbeatAck;
+use muster_state::license::effective_expiry;
+use muster_state::secret::cluster_secret_digest;
+use muster_types::heartbeat_metadata;
+use tonic::{Request, Response, Status};
+
+use super::agent_heartbeat::AgentHeartbeat;
+use crate::middleware::admission::RequestAdmission;
+
+/// Admits a heartbeat, and returns the future that records it. An `async fn` would keep two copies
+/// of the request for as long as the heartbeat waits for its log entry.
+pub(super) fn start(
+    admission: &RequestAdmission,
+    request: Request<HeartbeatRequest>,
+) -> Result<impl Future<Output = Result<Response<HeartbeatResponse>, Status>>, Status> {
+    let server = admission.server;
+    let (permit, call) = admission.admit(&request)?;
+    let attempt = server.limits.check_heartbeat(call.origin.client(), &request.get_ref().id);
+    let attempt = attempt.inspect_err(|_| {
+        metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
+    })?;
+
+    // Pachyderm clusters send no report.
+    let report = heartbeat_metadata::report(request.metadata());
+    let mut beat = beat_of(request.into_inner());
+
+    Ok(async move {
+        let _permit = permit;
+        let mut interval = None;
+        if let Some(report) = report {
+            let agent = AgentHeartbeat::read(report, &beat.id, &server.reader, call.deadline).await;
+            beat.report = agent.report;
+            interval = Some(agent.interval);
+        }
+
+        let started = Instant::now();
+        let recorded = heartbeat::record(server, beat, &call).await;
+        let result = recorded.and_then(|HeartbeatAck { license }| {
+            let activation_code = server.replica.code_cipher().decrypt(&license)?;
+            // The expiry includes the grace period, because the cluster knows no other time.
+            Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
+        });
+        record_metrics(result.as_ref().err(), started);
+        attempt.finish(attempt_outcome(result.as_ref().err()));
+
+        let mut response = Response::new(HeartbeatResponse { license: Some(result?) });
+        if let Some(interval) = interval {
+            heartbeat_metadata::insert_interval(response.metadata_mut(), interval);
+        }
+        Ok(response)
+    })
+}
+
+/// The heartbeat for the log, without a report.
+fn beat_of(request: HeartbeatRequest) -> Beat {
+    Beat {
+        secret_digest: Bytes::from_owner(cluster_secret_digest(&request.id, &request.secret)),
+        id: request.id,
+        version: request.version,
+        auth_enabled: request.auth_enabled,
+        client_id: request.client_id,
+        report: None,
+    }
+}
+
+/// The outcome of a heartbeat for the rate limit on wrong secrets. During a quarantine, a wrong
+/// secret gets another error, but it was checked all the same.
+fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
+    match error {
+        None => AttemptOutcome::Accepted,
+        Some(CallError::Rejected(no))
+            if matches!(
+                no.kind(),
+                RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined
+            ) =>
+        {
+            AttemptOutcome::Failed
+        }
+        Some(_) => AttemptOutcome::NotChecked,
+    }
+}
+
+fn record_metrics(error: Option<&CallError>, started: Instant) {
+    let result = match error {
+        None => "ok",
+        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
+            "bad_secret"
+        }
+        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::Quarantined => "quarantined",
+        Some(CallError::NotDone(_) | CallError::MayBeDone | CallError::Stale(_)) => "unavailable",
+        Some(
+            CallError::Rejected(_)
+            | CallError::CodeInvalid(_)
+            | CallError::LicenseServer(_)
+            | CallError::CodeUndecryptable(_)
+            | CallError::Encryption(_)
+            | CallError::UnexpectedReply,
+        ) => "error",
+    };
+    if error.is_none() {
+        OK_METRICS.get_or_init(|| heartbeat_metrics(result)).record(started);
+    } else {
+        heartbeat_metrics(result).record(started);
+    }
+}
+
+/// The metrics of successful heartbeats, cached because nearly all are successful.
+static OK_METRICS: OnceLock<HeartbeatMetrics> = OnceLock::new();
+
+struct HeartbeatMetrics {
+    count: Counter,
+    duration: Histogram,
+}
+
+impl HeartbeatMetrics {
+    fn record(&self, started: Instant) {
+        self.count.increment(1);
+        self.duration.record(started.elapsed().as_secs_f64());
+    }
+}
+
+fn heartbeat_metrics(result: &'static str) -> HeartbeatMetrics {
+    HeartbeatMetrics {
+        count: metrics::counter!("muster_heartbeats_total", "result" => result),
+        duration: metrics::histogram!("muster_heartbeat_duration_seconds", "result" => result),
+    }
+}
