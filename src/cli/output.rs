@@ -137,6 +137,11 @@ impl Failure {
         })
     }
 
+    /// Whether the caller lacks a role that a hint recommends.
+    pub fn needs_role(&self) -> bool {
+        self.hints.iter().any(|hint| hint.role.is_some())
+    }
+
     /// For a change that reads first. If that is denied, a role that can only read would not be enough.
     #[must_use]
     pub fn of_change_by(self, role: &'static str) -> Self {

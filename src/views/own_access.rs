@@ -9,8 +9,8 @@ use crate::shell::quote;
 pub const OUTDATED: &str = "Muster has no current and complete list of this cluster's roles.";
 pub const UNREPORTED: &str =
     "Muster does not know the roles in these clusters, so you may have access there too.";
-pub const DELAY: &str = "A cluster learns your groups when you sign in there. That login, and a role \
-    that somebody has changed with pachctl, can take an hour to appear here.";
+pub const DELAY: &str = "If you have joined a group, sign in again, here and at the cluster. A login at a \
+    cluster, and a role that somebody has changed with pachctl, can take an hour to appear here.";
 
 /// A gRPC address with such a port is that of Pachyderm's proxy. pachd itself serves no pages.
 const WEB_PORTS: [&str; 4] = [":80", ":443", ":8080", ":8443"];

@@ -56,8 +56,15 @@ pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), 
             output::data(&output::json_text(own::json(&access)))
         }
         Some(access) => output::data(&own::text(&access)),
-        None => query.run(server, invocation).await,
+        None => query.run(server, invocation).await.map_err(with_hint_of_own_clusters),
     }
+}
+
+fn with_hint_of_own_clusters(failure: Failure) -> Failure {
+    if !failure.needs_role() {
+        return failure;
+    }
+    failure.hint("to see your own clusters, which needs no role, run `muster access show --mine`")
 }
 
 #[derive(Debug, Args)]

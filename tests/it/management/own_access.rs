@@ -45,7 +45,9 @@ async fn two_users_see_their_own_clusters_and_nothing_of_each_other() {
     ];
     check("ann@x.example", &of_ann, &["bob", "search"]).await;
     check("bob@x.example", &["projectOwner on the project default"], &["ann@", "payroll"]).await;
-    check("new@x.example", &["Tell an administrator"], &["payroll", "search"]).await;
+    check("new@x.example", &["Tell an administrator", "sign in again"], &["payroll", "search"])
+        .await;
+    assert!(admin.run("access show new@x.example").err.contains("muster access show --mine"));
 
     use_token(&admin.cli, ROOT_TOKEN);
     assert!(admin.run("access show").out.contains("user:bob@x.example"), "a reviewer's script");
