@@ -97,6 +97,16 @@ export function crawlScenarios(site, pictures) {
       await assertReadable(page.getByText('Check the spelling').first());
     }),
 
+    'console: a row of the review has two lines, however many roles it lists': () => site.visit({ token: site.root }, async (page) => {
+      const roles = ['accessViewer', 'debugger', 'fleetViewer', 'identityAdmin', 'licenseAdmin', 'oidcAppAdmin', 'robotUser', 'secretAdmin'];
+      await site.grant('robot:collector', ...roles);
+      await page.setViewportSize(LAPTOP);
+      await page.goto(`${site.url}/review`);
+      const text = row(page, 'robot:collector').getByTitle(roles.map((role) => `${role} at Muster`).join('; '));
+      const lines = await text.evaluate((it) => it.clientHeight / parseFloat(getComputedStyle(it).lineHeight));
+      assert.equal(Math.round(lines), 2);
+    }),
+
     'console: axe-core finds nothing, and no page scrolls sideways': () => site.visit({}, async (page) => {
       await populate(site);
       await page.goto(site.url);

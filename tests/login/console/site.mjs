@@ -59,8 +59,8 @@ export class Site {
     return JSON.parse(body);
   }
 
-  grant(principal, role) {
-    return this.call('auth_v2.API/ModifyRoleBinding', { resource: { type: 'CLUSTER' }, principal, roles: [role] });
+  grant(principal, ...roles) {
+    return this.call('auth_v2.API/ModifyRoleBinding', { resource: { type: 'CLUSTER' }, principal, roles });
   }
 
   /// Returns the token of a new robot.

@@ -71,6 +71,14 @@ pub(super) enum Cell {
     Action(&'static str, String),
 }
 
+impl Row {
+    /// Whether a wide screen shows at most two lines of this cell. A row without a link may be the
+    /// only place that has the whole text.
+    fn may_shorten(&self, cell: &Cell) -> bool {
+        cell.is_long() && self.cells.iter().any(|it| matches!(it, Cell::Action(..)))
+    }
+}
+
 impl Cell {
     pub(super) fn text(text: &str) -> Cell {
         Cell::Text(or_dash(text))
