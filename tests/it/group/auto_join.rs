@@ -86,15 +86,22 @@ async fn a_disk_may_be_lost_again_before_the_replacement_is_complete() {
     });
 }
 
+fn launch_pod(replicas: &mut Replicas, at: usize, uid: &str) {
+    let mut command = auto_join(replicas, replicas.command(at), 0, TOKEN);
+    replicas.launch_command(at, command.args(["--pod-uid", uid]));
+}
+
+/// A group whose pods all have the UID `first`.
+fn four_pods() -> Replicas {
+    let mut replicas = Replicas::prepare(4, Setup::default());
+    (0..4).for_each(|at| launch_pod(&mut replicas, at, "first"));
+    replicas.wait_ready();
+    replicas
+}
+
 #[tokio::test]
 async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
-    let mut replicas = Replicas::prepare(4, Setup::default());
-    let launch = |replicas: &mut Replicas, at: usize, pod: &str| {
-        let mut command = auto_join(replicas, replicas.command(at), 0, TOKEN);
-        replicas.launch_command(at, command.args(["--pod-uid", pod]));
-    };
-    (0..4).for_each(|at| launch(&mut replicas, at, "first"));
-    replicas.wait_ready();
+    let mut replicas = four_pods();
     let data = replicas.data_folder(3);
     wait::until("the UID", || fs::read(data.join("pod")).ok());
 
@@ -102,22 +109,16 @@ async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
     assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
     assert!(data.exists());
 
-    launch(&mut replicas, 3, "second");
+    launch_pod(&mut replicas, 3, "second");
     assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
     assert!(data.with_added_extension("removed").join("identity").exists());
-    launch(&mut replicas, 3, "second");
+    launch_pod(&mut replicas, 3, "second");
     replicas.wait_replica_ready(3);
 }
 
 #[tokio::test]
 async fn a_new_pod_is_no_member_until_a_leader_has_confirmed_it() {
-    let mut replicas = Replicas::prepare(4, Setup::default());
-    let launch = |replicas: &mut Replicas, at: usize, pod: &str| {
-        let mut command = auto_join(replicas, replicas.command(at), 0, TOKEN);
-        replicas.launch_command(at, command.args(["--pod-uid", pod]));
-    };
-    (0..4).for_each(|at| launch(&mut replicas, at, "first"));
-    replicas.wait_ready();
+    let mut replicas = four_pods();
     replicas.client(3).activate(&code()).await.unwrap();
     let data = replicas.data_folder(3);
     wait::until("the UID", || fs::read(data.join("pod")).ok().filter(|uid| uid == b"first"));
@@ -126,12 +127,12 @@ async fn a_new_pod_is_no_member_until_a_leader_has_confirmed_it() {
     replicas.terminate(3);
     Operator::new(&replicas).ok(&["remove", "r3"]);
     (0..3).for_each(|at| replicas.kill(at));
-    launch(&mut replicas, 3, "second");
+    launch_pod(&mut replicas, 3, "second");
     wait::until("the start without peers", || {
         (replicas.log_text(3).matches("serving grpc").count() == 2).then_some(())
     });
 
-    (0..3).for_each(|at| launch(&mut replicas, at, "first"));
+    (0..3).for_each(|at| launch_pod(&mut replicas, at, "first"));
     assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
     assert!(data.with_added_extension("removed").join("identity").exists());
 }
