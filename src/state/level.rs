@@ -168,7 +168,7 @@ pub enum Feature {
     PlannedRequests,
     /// An outage lasts from when its cluster last worked. A restart of Muster is no outage of a cluster.
     WholeOutages,
-    /// After a silence, only a new failed heartbeat pages.
+    /// Only a new failed heartbeat pages after a silence, or makes a cluster that is down LOST.
     FreshEvidence,
     /// A disruption escalates when most of its clusters have another trouble.
     ChangingDisruptions,

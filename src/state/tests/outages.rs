@@ -131,6 +131,32 @@ fn a_restart_after_an_outage_is_no_new_outage() {
 }
 
 #[test]
+fn a_pause_pages_only_with_a_heartbeat_that_reports_it() {
+    // The cluster is LOST ten minutes after its last good heartbeat, which is between two reports.
+    let after_pause = |last_report| {
+        let script = format!("{PRODUCTION}\n1 heartbeat a/s every=60");
+        let mut replica = monitored(&script, 1);
+        replica.now += 30;
+        replica.run_line("heartbeat a/s every=60 down=paused");
+        send(&mut replica, 9, "down=paused");
+        send(&mut replica, 1, last_report);
+        timelines(&replica)
+    };
+    assert_eq!(after_pause(""), ["a Warning: 4 ClusterMissing, 11 ClusterRecovered"]);
+    assert_eq!(after_pause("down=paused"), ["a Critical: 4 ClusterMissing, 11 ClusterLost"]);
+}
+
+#[test]
+fn a_pause_pages_once_its_agent_has_been_silent_for_three_minutes() {
+    let paused = reports(1, &[(1, ""), (9, "down=paused")]);
+    let replica = monitored(&format!("{PRODUCTION}{paused}"), 14);
+    assert_eq!(
+        timelines(&replica),
+        ["a Critical: 4 ClusterMissing, 11 ClusterLost, 13 ClusterLost"]
+    );
+}
+
+#[test]
 fn missed_heartbeats_at_a_long_interval_do_not_add_up() {
     let mut script = PRODUCTION.to_owned();
     for minute in [1, 16, 31, 46] {

@@ -249,9 +249,13 @@ impl StoryCheck<'_> {
     fn has_no_false_page(&self) -> Result<(), String> {
         let failures = self.times_of(is_failure);
         let troubles = self.times_of(|_| true);
+        // An agent that runs causes a page with a heartbeat. Only its absence needs a timer, which
+        // can expire between the recovery and the next heartbeat.
+        let age_of_evidence = if self.times_of(is_absence).is_empty() { 0 } else { INTERVAL };
+        let delay = age_of_evidence + DELIVERY + self.blind_time();
         for page in &self.pages {
             for now in page.mentions_of(&self.cluster.id).map(|mention| mention.second) {
-                let recent = now.saturating_sub(INTERVAL + DELIVERY + self.blind_time())..now + 1;
+                let recent = now.saturating_sub(delay)..now + 1;
                 if troubles.iter().all(|time| overlap(time, &recent) == 0) {
                     return Err(format!("false page: a trigger at {now}, after the recovery"));
                 }

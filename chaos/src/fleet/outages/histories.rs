@@ -84,6 +84,21 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_never_pages_after_its_end() {
+        let mut paged = 0;
+        let lengths = (8 * MINUTE..=11 * MINUTE).step_by(15);
+        for (length, seed) in lengths.zip(1..) {
+            let time = START..START + length;
+            let episodes = vec![Episode { time: time.clone(), fault: Fault::Paused }];
+            for page in pager(episodes, Engineer::default(), seed).pages {
+                assert!(time.contains(&page.open.start), "paused for {length} s: {page:?}");
+                paged += 1;
+            }
+        }
+        assert!(paged >= 3, "only {paged} pauses have paged");
+    }
+
+    #[test]
     fn each_history_pages_once_or_never() {
         for history in HISTORIES {
             for seed in 1..=5 {

@@ -94,6 +94,12 @@ impl ClusterHealth {
         self.irregular.as_ref().map_or(&ALWAYS_UP, |it| &it.timeline)
     }
 
+    /// Whether an agent keeps reporting that the cluster is down, so that its next heartbeat will
+    /// tell whether that has ended.
+    pub(crate) fn reports_failures(&self) -> bool {
+        matches!(self.timeline().liveness(), Liveness::Down(_)) && !self.is_locked_out()
+    }
+
     pub(crate) fn timeline_mut(&mut self) -> &mut Timeline {
         &mut self.irregular.get_or_insert_default().timeline
     }

@@ -9,7 +9,6 @@ use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::record::MaintenanceAbsence;
-use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
 
@@ -20,9 +19,7 @@ impl Evaluator<'_> {
             return false;
         }
         let health = &cluster.health;
-        let reports_failures =
-            matches!(health.timeline().liveness(), Liveness::Down(_)) && !health.is_locked_out();
-        reports_failures && health.alarm().is_some_and(|alarm| !alarm.is_watched)
+        health.reports_failures() && health.alarm().is_some_and(|alarm| !alarm.is_watched)
     }
 
     /// The alarm of a cluster that no silence covers.

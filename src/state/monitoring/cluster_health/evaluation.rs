@@ -275,7 +275,7 @@ impl Evaluator<'_> {
         let absence = self.absence(cluster);
         let current = cluster.health.status;
         let least = if cluster.health.is_locked_out() { Status::Missing } else { Status::Healthy };
-        let status = absence.status(now).max(least);
+        let status = self.proven_status(cluster, &absence, now).max(least);
         // Only a heartbeat ends a problem, not an outage.
         let status = if current >= Status::Late { status.max(current) } else { status };
         next.add(absence.next_status(status, now).map(|(_, at)| at));
@@ -288,6 +288,18 @@ impl Evaluator<'_> {
             }
         }
         status
+    }
+
+    /// The state for the time since a cluster last worked. LOST notifies, and pages for a pause. A
+    /// cluster that reports failures may work again by then, so only its next report makes it LOST.
+    fn proven_status(self, cluster: &Cluster, absence: &Absence, now: LogTime) -> Status {
+        let status = absence.status(now);
+        if !self.entry.has(Feature::FreshEvidence) || !cluster.health.reports_failures() {
+            return status;
+        }
+
+        let at_last_report = absence.status(self.last_report(cluster));
+        if at_last_report == Status::Lost { status } else { status.min(Status::Missing) }
     }
 
     /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
