@@ -178,6 +178,18 @@ def test_a_wrong_value_breaks_one_pod_and_is_corrected(group):
     assert len(before - group.uids()) == 1
 
 
+def test_the_correction_of_a_regions_only_pod_frees_the_lease(group):
+    with RoamingMembers(group):
+        group.values["backup"]["s3"]["existingSecret"] = "misspelled"
+        group.follow(UPGRADE, "ap")
+        until("the broken pod", lambda: not any(map(is_ready, group.pods("ap"))))
+
+        # The check of this release reaches no replica, so it cannot renew the lease.
+        group.values["backup"]["s3"]["existingSecret"] = "s3"
+        group.follow(UPGRADE)
+        group.wait_healthy()
+
+
 def test_pods_are_evicted_in_all_regions(group):
     before = group.uids()
     with RoamingMembers(group):

@@ -162,6 +162,10 @@ impl<'a> Turns<'a> {
         let mut pause = done.into_iter().map(ready_time).fold(self.age, Duration::min);
         let mut pause_max =
             if lease.pause_max().is_zero() { SHORT_PAUSE } else { lease.pause_max() };
+        if self.may_be_corrected(lease, &pending) {
+            pause = self.covered(lease).map(ready_time).fold(self.age, Duration::min);
+            pause_max = PAUSE_WITH_UNKNOWN_REVISION;
+        }
         if mutant!(LeaseLapsesEarly) {
             pause = self.covered(lease).map(uptime).fold(self.age, Duration::min);
             pause_max = SHORT_PAUSE;
@@ -170,6 +174,13 @@ impl<'a> Turns<'a> {
         // Without this limit, each later restart of a pod would revive an abandoned rollout.
         let is_abandoned = self.age >= RESTART_TIME_MAX + pause_max;
         (!pending.is_empty() && pause < pause_max && !is_abandoned).then_some(lease)
+    }
+
+    /// Whether all `pending` pods have restarted with another revision than that of the lease. A
+    /// release whose only pod is broken cannot reach the group, so its correction leaves the lease
+    /// as it is. An eviction before the rollout looks the same, so the lease does not end at once.
+    fn may_be_corrected(&self, lease: &RestartLease, pending: &[&Report]) -> bool {
+        !lease.revision.is_empty() && pending.iter().all(|pod| uptime(pod) < self.age)
     }
 
     fn is_done(&self, replica: &Report, lease: &RestartLease) -> bool {
@@ -280,6 +291,8 @@ mod tests {
             ("done", "", 200, Some(61), Some(130), false),
             ("done", "new", 200, Some(61), Some(130), false),
             ("both were evicted before their update", "newer", 200, Some(61), Some(130), true),
+            ("one was evicted before its update", "newer", 500, OLD, Some(400), true),
+            ("corrected without the lease", "wrong", 300, Some(151), Some(200), false),
         ] {
             let (lease, group) = (rollout_of_eu(revision), group([first, second, OLD, OLD, OLD]));
             let turns = Turns::new(Some(&lease), &group, LogTime::from_seconds(seconds));

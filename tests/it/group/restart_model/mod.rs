@@ -5,6 +5,7 @@
 //! 2. A wrong value breaks the pods of at most one release.
 //! 3. Its correction is accepted, unless that would cost the quorum.
 //! 4. An upgrade that restarts no pod makes no check time out.
+//! 5. The lease ends soon after its rollout, also after a correction that could not take it.
 //!
 //! `MUSTER_TEST_SEEDS=10000` runs more seeds.
 

@@ -22,6 +22,8 @@ const SHUTDOWN_WAIT: u64 = 120;
 const CHECK_TIMEOUT: u64 = 240;
 /// After a refusal, a person or a tool tries again.
 const RETRY_DELAY: u64 = 60;
+/// For this long, the lease outlasts a pod that returns without the revision of its rollout.
+const LEASE_AFTER_RETURN: u64 = 90;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Violation {
@@ -30,6 +32,7 @@ pub(super) enum Violation {
     SeveralReleasesBroken,
     CorrectionRefused,
     IdleUpgradeTimedOut,
+    LeaseOutlastsRollout,
     NeverFinished,
 }
 
@@ -64,6 +67,9 @@ pub(super) struct World {
     pods: Vec<Pod>,
     releases: Vec<Release>,
     lease: Option<RestartLease>,
+    /// The only pod of a release was evicted long before its update, which the guide lists among
+    /// the cases that the lease does not cover.
+    has_uncovered_rollout: bool,
 }
 
 impl World {
@@ -85,7 +91,15 @@ impl World {
                 stop: None,
             }));
         }
-        World { scenario, rng, now: START, pods, releases, lease: None }
+        World {
+            scenario,
+            rng,
+            now: START,
+            pods,
+            releases,
+            lease: None,
+            has_uncovered_rollout: false,
+        }
     }
 
     pub(super) fn run(mut self) -> Result<(), Violation> {
@@ -111,6 +125,9 @@ impl World {
             self.note_unused_spare();
             let broken = (0..self.releases.len()).filter(|release| self.is_broken(*release));
             if broken.count() > 1 {
+                if self.has_uncovered_rollout {
+                    return Ok(());
+                }
                 return Err(Violation::SeveralReleasesBroken);
             }
         }
@@ -223,6 +240,12 @@ impl World {
         pod.starts_at = self.now + scenario.scheduling_time;
         pod.votes_at = pod.starts_at + scenario.start_time;
         pod.stop = None;
+
+        if scenario.layout[pod.release] == 1
+            && let Sync::RunningHooks { until, .. } = self.releases[pod.release].sync
+        {
+            self.has_uncovered_rollout |= until + STEP >= pod.votes_at + LEASE_AFTER_RETURN;
+        }
     }
 
     /// The controller updates the highest outdated pod once all above it are available.
@@ -342,6 +365,9 @@ impl World {
 
         let mut group = self.status();
         group.restart_lease_holder = self.turns(&group).holder().unwrap_or_default();
+        if self.has_long_finished(&group.restart_lease_holder) {
+            return Err(Violation::LeaseOutlastsRollout);
+        }
         let is_time_over = self.now >= check.deadline;
         let may_start = match check.rule.judge(&group, is_time_over) {
             Verdict::Wait(_) => false,
@@ -365,6 +391,23 @@ impl World {
             return Err(Violation::IdleUpgradeTimedOut);
         }
         Ok(Sync::Idle { until: self.now + RETRY_DELAY })
+    }
+
+    /// Whether the release with this name has had nothing to do for longer than its lease may last.
+    fn has_long_finished(&self, name: &str) -> bool {
+        let Some(release) = self.releases.iter().position(|it| it.name == name) else {
+            return false;
+        };
+        let Release { template, sync: Sync::Idle { until }, .. } = self.releases[release] else {
+            return false;
+        };
+
+        let since = self.now - LEASE_AFTER_RETURN - STEP;
+        let is_finished =
+            |pod: &Pod| pod.revision == template && pod.is_ready(since) && pod.stop.is_none();
+        self.scenario.evictions.is_empty()
+            && until <= since
+            && self.pods_of(release).all(|(_, pod)| is_finished(pod))
     }
 
     fn take_lease(&mut self, release: usize, revision: Revision, group: &GroupStatus) -> bool {
