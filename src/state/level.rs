@@ -166,7 +166,8 @@ pub enum Feature {
     OwnSilencesEnd,
     /// A repeated request is recognized before it is planned, and gets its first response.
     PlannedRequests,
-    /// An outage lasts from when its cluster last worked. A restart of Muster is no outage of a cluster.
+    /// An outage lasts from when its cluster last worked until it is seen working. A restart of
+    /// Muster is no outage of a cluster.
     WholeOutages,
     /// Only a new failed heartbeat pages after a silence, or makes a cluster that is down LOST.
     FreshEvidence,

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use muster_state::fleet::health::status::Status;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::{LogTime, level};
 
@@ -143,17 +144,55 @@ fn a_pause_pages_only_with_a_heartbeat_that_reports_it() {
         timelines(&replica)
     };
     assert_eq!(after_pause(""), ["a Warning: 4 ClusterMissing, 11 ClusterRecovered"]);
-    assert_eq!(after_pause("down=paused"), ["a Critical: 4 ClusterMissing, 11 ClusterLost"]);
+    for still_down in ["down=paused", "down=pachd"] {
+        assert_eq!(after_pause(still_down), ["a Critical: 4 ClusterMissing, 11 ClusterLost"]);
+    }
 }
 
 #[test]
-fn a_pause_pages_once_its_agent_has_been_silent_for_three_minutes() {
+fn a_pause_pages_as_soon_as_it_is_lost_if_its_agent_falls_silent() {
     let paused = reports(1, &[(1, ""), (9, "down=paused")]);
     let replica = monitored(&format!("{PRODUCTION}{paused}"), 14);
-    assert_eq!(
-        timelines(&replica),
-        ["a Critical: 4 ClusterMissing, 11 ClusterLost, 13 ClusterLost"]
-    );
+    assert_eq!(timelines(&replica), ["a Critical: 4 ClusterMissing, 11 ClusterLost"]);
+}
+
+#[test]
+fn a_cluster_that_is_down_is_expected_to_be_lost_with_its_next_heartbeat() {
+    let failing = reports(1, &[(1, ""), (9, "down=database")]);
+    let mut replica = monitored(&format!("{PRODUCTION}{failing}"), 10);
+    for second in (615..=675).step_by(15) {
+        replica.now = second;
+        evaluate(&mut replica, 1);
+        if second == 630 {
+            replica.run_line("heartbeat a/s every=60 down=database");
+        }
+    }
+
+    let cluster = replica.state.fleet().get("a").unwrap();
+    assert_eq!(cluster.health.status, Status::Missing);
+    let next = replica.state.evaluator().next_status(cluster, LogTime::from_seconds(675));
+    assert_eq!(next, Some((Status::Lost, LogTime::from_seconds(690))));
+}
+
+#[test]
+fn an_outage_of_muster_does_not_count_towards_the_stability_of_a_cluster_that_was_down() {
+    let failing = reports(1, &[(1, ""), (5, "down=database")]);
+    let mut replica = monitored(&format!("{PRODUCTION}{failing}"), 6);
+    replica.now += 300;
+    evaluate(&mut replica, 2);
+    replica.run_line("heartbeat a/s every=60");
+    let recovered = LogTime::from_seconds(replica.now);
+    let timeline = replica.state.fleet().get("a").unwrap().health.timeline();
+    assert_eq!(timeline.recovered(), Some(recovered));
+
+    let mut is_open = Vec::new();
+    for _ in 0..4 {
+        replica.now += 55;
+        evaluate(&mut replica, 2);
+        replica.run_line("heartbeat a/s every=60");
+        is_open.push(replica.state.incidents().get(1).unwrap().is_open());
+    }
+    assert_eq!(is_open, [true, true, true, false]);
 }
 
 #[test]

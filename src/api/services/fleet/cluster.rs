@@ -43,7 +43,7 @@ pub(crate) fn fleet_cluster(
     let counted = if was_seen { absence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
     let missed = counted.max(missed_at_least(cluster.health.status));
-    let next = if was_seen { absence.next_status(cluster.health.status, now) } else { None };
+    let next = if was_seen { evaluator.next_status(cluster, now) } else { None };
     let (interval_ms, source) = evaluator.interval_ms(cluster);
 
     // Of the maintenances that name the cluster, the one that ends last gives the name and reason.

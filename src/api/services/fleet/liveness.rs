@@ -34,13 +34,10 @@ pub(crate) fn liveness_since(
     cluster: &Cluster,
     liveness: Liveness,
 ) -> Option<LogTime> {
-    let timeline = cluster.health.timeline();
     match liveness {
         Liveness::Down(_) => state.evaluator().outage_start(cluster),
         Liveness::Absent | Liveness::Excused => state.evaluator().last_report(cluster).known(),
-        Liveness::Up => {
-            timeline.periods.iter().rfind(|it| Liveness::of(it) != Liveness::Excused)?.end()
-        }
+        Liveness::Up => cluster.health.timeline().recovered(),
     }
 }
 

@@ -148,6 +148,14 @@ impl Timeline {
         if self.is_planned() { Liveness::Up } else { self.liveness() }
     }
 
+    /// When the cluster was first seen working after its last trouble. An outage of Muster that
+    /// follows the trouble delays that, but one that the cluster has entered in good health does not.
+    pub fn recovered(&self) -> Option<LogTime> {
+        let is_trouble = |period| Liveness::of(period) != Liveness::Excused;
+        let outage = self.outages().rfind(|periods| periods.iter().any(is_trouble))?;
+        outage.last()?.end()
+    }
+
     /// The newest period in which a component had failed.
     pub(crate) fn last_failure(&self) -> Option<&Downtime> {
         self.periods.iter().rfind(|period| Liveness::of(period).failure().is_some())

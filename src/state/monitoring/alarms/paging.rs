@@ -17,7 +17,6 @@
 
 use std::time::Duration;
 
-use muster_log::Downtime;
 use muster_types::component::Component;
 
 use super::recent_trouble::{Spell, total};
@@ -47,6 +46,8 @@ const NOT_UP_INTERVALS: u64 = 3;
 /// How long a cluster must be up to be stable. That needs a fourth good heartbeat, which may be a
 /// little late.
 const STABLE_AFTER: Duration = Duration::from_secs(195);
+
+const PAUSE: Trouble = Trouble::Down(Component::Paused);
 
 impl Evaluator<'_> {
     /// The alarm that a cluster should have, given the rest of its `new` evaluation.
@@ -131,6 +132,11 @@ impl Evaluator<'_> {
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<Trouble> {
+        if self.is_lost_after_pause(cluster, new) {
+            let is_silent = new.liveness.is_unknown();
+            return Some(if is_silent { Trouble::Absence } else { PAUSE });
+        }
+
         if let Liveness::Down(component) = new.liveness {
             // A cluster without an agent cannot confirm that its secret is rejected.
             let needs_no_confirmation =
@@ -161,6 +167,15 @@ impl Evaluator<'_> {
         let has_lasted =
             !follows_failures || missing.is_some_and(|(_, at)| next.is_due_or_schedule(at, now));
         if has_lasted { Some(Trouble::Absence) } else { None }
+    }
+
+    /// Whether a pause has raised a warning, and the cluster has not worked again before it became
+    /// LOST. That is urgent, also if pachd or the agent has just replaced the pause with another trouble.
+    fn is_lost_after_pause(self, cluster: &Cluster, new: &Evaluation) -> bool {
+        let is_warning_of_pause = |it: Alarm| it.trouble == PAUSE && it.stage == Stage::Warning;
+        self.entry.has(Feature::FreshEvidence)
+            && new.status == Status::Lost
+            && cluster.health.alarm().is_some_and(is_warning_of_pause)
     }
 
     /// The current trouble of a cluster, if one of the three rules holds.
@@ -237,11 +252,17 @@ impl Evaluator<'_> {
     }
 
     fn is_stable(self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> bool {
-        let mut periods = cluster.health.timeline().periods.iter();
-        let last_trouble = periods.rfind(|period| Liveness::of(period) != Liveness::Excused);
-        let recovered = last_trouble.and_then(Downtime::end).unwrap_or(LogTime::NEVER);
+        let recovered = self.recovery_time(cluster).unwrap_or(LogTime::NEVER);
         // After an outage of Muster, the next heartbeat decides.
         next.is_due_or_schedule(recovered + self.stable_time(), now) && !self.has_gap(cluster, now)
+    }
+
+    fn recovery_time(self, cluster: &Cluster) -> Option<LogTime> {
+        if !self.entry.has(Feature::WholeOutages) {
+            return cluster.health.timeline().recovered_at_level_9();
+        }
+
+        cluster.health.timeline().recovered()
     }
 
     pub(super) fn window(self) -> Duration {

@@ -290,16 +290,34 @@ impl Evaluator<'_> {
         status
     }
 
-    /// The state for the time since a cluster last worked. LOST notifies, and pages for a pause. A
-    /// cluster that reports failures may work again by then, so only its next report makes it LOST.
+    /// The state for the time since a cluster last worked, as far as its heartbeats prove it.
     fn proven_status(self, cluster: &Cluster, absence: &Absence, now: LogTime) -> Status {
         let status = absence.status(now);
-        if !self.entry.has(Feature::FreshEvidence) || !cluster.health.reports_failures() {
+        if !self.loss_needs_report(cluster) {
             return status;
         }
 
         let at_last_report = absence.status(self.last_report(cluster));
         if at_last_report == Status::Lost { status } else { status.min(Status::Missing) }
+    }
+
+    /// LOST notifies, and pages for a pause. A cluster that reports failures may work again by that
+    /// time, so only a later report makes it LOST.
+    fn loss_needs_report(self, cluster: &Cluster) -> bool {
+        self.entry.has(Feature::FreshEvidence) && cluster.health.reports_failures()
+    }
+
+    /// The next state of a cluster that sends no good heartbeat, and when that is expected.
+    pub fn next_status(self, cluster: &Cluster, now: LogTime) -> Option<(Status, LogTime)> {
+        let absence = self.absence(cluster);
+        let current = cluster.health.status;
+        if current != Status::Missing || !self.loss_needs_report(cluster) {
+            return absence.next_status(current, now);
+        }
+
+        let (lost, earliest) = absence.next_status(current, LogTime::NEVER)?;
+        let next_report = self.last_report(cluster) + self.interval(cluster);
+        Some((lost, earliest.max(next_report).max(now)))
     }
 
     /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
