@@ -3,7 +3,7 @@
 use super::NO_SNAPSHOTS;
 use super::test_group::TestGroup;
 use crate::core::message::{Kind, PeerMessage, Pong};
-use crate::core::{Input, SnapshotPolicy, TimeoutTicks};
+use crate::core::{Contact, Input, SnapshotPolicy, TimeoutTicks};
 use crate::members::{
     LeaderPreference, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
     Timeouts,
@@ -118,6 +118,21 @@ fn responses_after_a_pause_do_not_change_the_timeouts() {
         group.tick();
         assert_eq!(group.record(leader).round_trip_us, 100_000);
     }
+}
+
+#[test]
+fn a_leader_that_does_not_know_pings_is_not_taken_for_deaf() {
+    // Without placements, no replica sends pings, so the follower never gets a response.
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let leader = group.elect();
+    let follower = group.follower();
+    let contact = |group: &TestGroup| group.replicas[&follower].core.contact_with(leader);
+    run(&mut group, 100);
+    assert_eq!(contact(&group), None);
+
+    let ping = PeerMessage::payload(Kind::Ping(group.now));
+    group.step(follower, vec![Input::Received { from: leader, payload: ping }]);
+    assert_eq!(contact(&group), Some(Contact::OnlyInbound));
 }
 
 #[test]
