@@ -5,7 +5,7 @@
 //! `observe_heartbeat` updates the health. If more than the time has changed, `finish_heartbeat`
 //! then updates the counts, the timeline and the incidents.
 //!
-//! Most heartbeats skip these steps, because [`super::repetition`] sees that they would change
+//! Most heartbeats skip these steps, because `repetition.rs` sees that they would change
 //! nothing. If a step changes the cluster in a new case, that module must exclude the case.
 
 use std::borrow::Cow;
