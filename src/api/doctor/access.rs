@@ -217,7 +217,13 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
                 &format!("muster connector describe {}", quote(id)),
             ));
         } else if weak.password_prompt().is_some() && has_enrolled_users(state, id) {
-            findings.push(advice(&format!("Users of connector {id} have enrolled for one-time codes, but their password alone signs them in."), "Set requireTOTP: true again, or delete the enrollments with muster user reset-totp.", &format!("muster connector describe {}", quote(id))));
+            findings.push(advice(
+                &format!(
+                    "Users of connector {id} have enrolled for one-time codes, but their password \
+                     alone signs them in."
+                ),
+                "Set requireTOTP: true again, or delete the enrollments with muster user reset-totp.",
+                &format!("muster connector describe {}", quote(id))));
         }
     }
     findings

@@ -357,7 +357,15 @@ impl Verify {
     async fn run(self) -> Result<(), Failure> {
         let source = &self.source;
         if source.from.is_empty() {
-            return Err(Failure::new("the destination of the backups is missing").cause("this command reads them itself, and a server never hands out its backup key or its storage credentials").hint("add --from with the destination that muster backup list names, and --backup-key-file").hint("muster backup create makes the server write and verify a new backup").exit(Exit::Usage));
+            return Err(Failure::new("--from is required")
+                .cause(
+                    "this command reads the backups itself, and a server never hands out its \
+                     backup key or its storage credentials",
+                )
+                .hint("add --from with the destination of the backups, which muster backup list shows")
+                .hint("add --backup-key-file, such as installation/keys/backup-key")
+                .hint("muster backup create makes the server write and verify a new backup")
+                .exit(Exit::Usage));
         }
         let data_key = self.data_key.read()?;
         let keys = self.keys.read()?;

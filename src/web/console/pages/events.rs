@@ -72,7 +72,8 @@ fn tone(event: &FleetEvent) -> Tone {
 
 fn detail(event: &FleetEvent) -> String {
     let mut parts = Vec::new();
-    if !event.principal.is_empty() {
+    // The sentence of an acknowledgement names its author.
+    if !event.principal.is_empty() && event.r#type != "IncidentAcknowledged" {
         parts.push(format!("By {}", event.principal));
     }
     if !event.suppressed.is_empty() {
