@@ -14,6 +14,7 @@ use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
 use muster_views::effects::{EffectSum, clusters_text};
+use muster_views::similar::region_in_other_case;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -33,6 +34,8 @@ pub(crate) struct Comparison<'a> {
     excused_outages: Vec<String>,
     /// The clusters that are new without a tier, or lose theirs.
     without_tier: Vec<String>,
+    /// The regions that gain a cluster.
+    entered_regions: BTreeSet<&'a str>,
     sum: EffectSum,
     digest: Sha256,
 }
@@ -97,6 +100,7 @@ impl<'a> Comparison<'a> {
             receivers: Vec::new(),
             excused_outages: Vec::new(),
             without_tier: Vec::new(),
+            entered_regions: BTreeSet::new(),
             sum: EffectSum::default(),
             digest: Sha256::new(),
         }
@@ -114,7 +118,10 @@ impl<'a> Comparison<'a> {
     pub(crate) fn into_effects(mut self) -> Effects {
         self.digest_replaced();
         let mut warnings = Vec::from_iter(tier_warning(&self.without_tier));
-        warnings.extend(similar_regions(self.before.state, self.after.state));
+        for region in &self.entered_regions {
+            let groups = self.after.state.fleet().counts().groups();
+            warnings.extend(region_in_other_case(region, groups.map(|(region, ..)| region)));
+        }
         if !self.excused_outages.is_empty() {
             let total = u64::try_from(self.excused_outages.len()).unwrap_or(u64::MAX);
             warnings.push(format!(
@@ -174,6 +181,9 @@ impl<'a> Comparison<'a> {
         }
         if new.tier().is_empty() && old.is_none_or(|old| !old.tier().is_empty()) {
             self.without_tier.push(id.to_owned());
+        }
+        if old.is_none_or(|old| old.region() != new.region()) {
+            self.entered_regions.insert(new.region());
         }
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));
@@ -320,18 +330,4 @@ impl Side<'_> {
 
 pub(crate) fn named(kind: EffectKind, name: &str) -> Effect {
     Effect { kind: kind.into(), name: name.to_owned(), ..Effect::default() }
-}
-
-/// A warning for each new region that differs from another one only in case.
-fn similar_regions(before: &State, after: &State) -> Vec<String> {
-    let [old, all] = [before, after].map(|state| {
-        state.fleet().counts().groups().map(|(region, ..)| region).collect::<BTreeSet<_>>()
-    });
-    let warning = |new: &&str| {
-        let other = all.iter().find(|it| *it != new && it.eq_ignore_ascii_case(new))?;
-        Some(format!(
-            "the region {new} differs from {other} only in case, and counts as another region"
-        ))
-    };
-    all.difference(&old).filter_map(warning).collect()
 }

@@ -57,7 +57,7 @@ pub(crate) enum FleetMaintenance {
     /// Runs `muster silence end`.
     End(silence::End),
     /// Runs `muster silence list`.
-    List(ListOptions),
+    List(silence::List),
     /// Runs `muster silence describe`.
     Describe(silence::Describe),
 }
@@ -72,7 +72,7 @@ pub(crate) enum FleetPolicy {
     /// Runs `muster policy delete`.
     Remove(policy::Delete),
     /// Runs `muster policy list`.
-    List(ListOptions),
+    List(policy::List),
     /// Runs `muster policy describe`.
     Describe(policy::Describe),
     /// Runs `muster policy confirm`.

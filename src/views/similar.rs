@@ -15,6 +15,17 @@ pub fn closest<T: AsRef<str> + Ord>(name: &str, known: impl Iterator<Item = T>) 
     (edits <= edits_max).then_some(closest)
 }
 
+/// A sentence for a region that differs from one of the `known` ones only in case.
+pub fn region_in_other_case<'a>(
+    region: &str,
+    mut known: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let other = known.find(|it| *it != region && it.eq_ignore_ascii_case(region))?;
+    Some(format!(
+        "the region {region} differs from {other} only in case, and counts as another region"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -97,7 +97,7 @@ pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     of_receivers.chain(of_policies).take(FINDINGS_MAX).collect()
 }
 
-fn sentence(mut text: String) -> String {
+pub(super) fn sentence(mut text: String) -> String {
     if let Some(first_letter) = text.get_mut(..1) {
         first_letter.make_ascii_uppercase();
     }

@@ -14,8 +14,10 @@ use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
 use muster_replica::health::ProblemKind;
 use muster_state::{LogTime, State};
 use muster_views::group_health::findings::{SHARED_NODE, SHARED_ZONE, is_indispensable_region};
+use muster_views::similar::region_in_other_case;
 use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
+use super::alerts::sentence;
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 use crate::services::backup::stored_in_time;
 
@@ -140,6 +142,28 @@ pub(super) fn regions(facts: &Facts) -> Vec<DoctorFinding> {
             }
         }
     }
+    found
+}
+
+/// Agents and replicas name their regions themselves, so no plan of a change has warned of these.
+pub(super) fn region_names(Facts { state, group, .. }: &Facts) -> Vec<DoctorFinding> {
+    let of_clusters = state.fleet().counts().groups().map(|(region, ..)| region);
+    let of_replicas = group.replicas.iter().map(|replica| replica.region.as_str());
+    let regions: BTreeSet<&str> = of_clusters.chain(of_replicas).collect();
+
+    let mut found = Vec::new();
+    for region in &regions {
+        // Only later names are compared, so that a pair is reported once.
+        let later = regions.iter().copied().filter(|other| other > region);
+        if let Some(problem) = region_in_other_case(region, later) {
+            found.push(advice(
+                &sentence(problem),
+                "Use one spelling for all clusters, agents and replicas of the region.",
+                "muster cluster list",
+            ));
+        }
+    }
+    found.truncate(FINDINGS_MAX);
     found
 }
 

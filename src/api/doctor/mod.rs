@@ -172,6 +172,14 @@ const CHECKS: &[Check] = &[
         find: availability::regions,
     },
     Check {
+        name: "region_names",
+        subject: "Names of regions",
+        passed_text: "No two regions differ only in case",
+        goal: "No two regions differ only in case",
+        added_in: Some(Release::V0_10),
+        find: availability::region_names,
+    },
+    Check {
         name: "bundles",
         subject: "Installation bundles",
         passed_text: "No difference between hosts was found",

@@ -24,6 +24,7 @@ use crate::client::remote::Connection;
 use crate::cluster::filter::{Filter, Selection};
 use crate::cluster::json::time_json;
 use crate::cluster::list::fetch_page;
+use crate::cluster::no_match;
 use crate::cluster::sample::SampleJson;
 use crate::cluster::{fleet_failure, sample};
 use crate::format::relative_time::ago;
@@ -202,6 +203,8 @@ impl Query {
 
     /// The server does not know the filters of a [`Selection`], so these become a list of IDs.
     async fn cluster_filter(&self, server: &Server) -> Result<ClusterFilter, Failure> {
+        no_match::warn_of_filter(server, &self.filter.to_message()).await;
+
         let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
         let is_selected = self.selection.needs_details() || !self.selection.prefix.is_empty();
         let has_ids_to_check = self.principal.is_none() && !self.cluster.is_empty();

@@ -25,6 +25,28 @@ impl Name {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct ClusterId {
+    /// ID of the cluster.
+    #[arg(id = "id", value_name = "ID", required = true)]
+    positional: Option<String>,
+    #[arg(
+        id = "id_flag",
+        long = "cluster",
+        alias = "id",
+        value_name = "ID",
+        hide = true,
+        conflicts_with = "id"
+    )]
+    flag: Option<String>,
+}
+
+impl ClusterId {
+    pub(crate) fn get(&self) -> &str {
+        self.positional.as_deref().or(self.flag.as_deref()).unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct UserArgument {
     /// Address, earlier address or login name of the user, in any case and with or without `user:`, or
     /// `user:CONNECTOR:ID` of an account.

@@ -117,8 +117,7 @@ impl ChangeOptions {
             let request = SetAttributesRequest { filter, ..make_request().await? };
             Ok((dry_run(server, &request).await?, request))
         });
-        let verb = if request.muted == Some(true) { "mute" } else { "change" };
-        let action = format!("{verb} {}", plan.text());
+        let action = format!("{} {}", verb(&request), plan.text());
         let (plan, request) = self.confirm(&action, plan, request, current).await?;
 
         let silence = muting_text(&request);
@@ -177,6 +176,13 @@ impl ChangeOptions {
         plan: &Plan,
         starts: &[String],
     ) -> Result<(), Failure> {
+        // The JSON document has no field for warnings.
+        if self.dry_run && self.remote.output == Format::Json {
+            for warning in &plan.effects.warnings {
+                output::write_stderr_line(&format!("warning: {warning}"));
+            }
+        }
+
         let effects = self.effects_of_dry_run(plan);
         output::data(&match self.remote.output {
             Format::Table if starts.len() > 1 => {
@@ -194,6 +200,21 @@ impl ChangeOptions {
                 output::json_text(value)
             }
         })
+    }
+}
+
+/// What the question says that the request does.
+fn verb(request: &SetAttributesRequest) -> &'static str {
+    let sets_attributes = request.region.is_some()
+        || request.tier.is_some()
+        || request.interval.is_some()
+        || !request.set_labels.is_empty();
+    if request.muted != Some(true) {
+        "change"
+    } else if sets_attributes {
+        "change and mute"
+    } else {
+        "mute"
     }
 }
 

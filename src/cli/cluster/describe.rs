@@ -19,6 +19,7 @@ use super::format::{FleetFormat, yaml};
 use super::json::{ClusterJson, cluster_json, time_json};
 use super::list::fetch_page;
 use super::{fleet_failure, management, no_match};
+use crate::arguments::name::ClusterId;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::go_format;
@@ -28,11 +29,8 @@ use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// ID of the cluster.
-    #[arg(id = "id", value_name = "ID", required = true)]
-    positional_id: Option<String>,
-    #[arg(long = "cluster", alias = "id", value_name = "ID", hide = true, conflicts_with = "id")]
-    flagged_id: Option<String>,
+    #[command(flatten)]
+    id: ClusterId,
     #[command(flatten)]
     connection: Connection,
     /// Output format. `name` and `csv` have only the fields of `muster cluster list`.
@@ -41,13 +39,9 @@ pub(crate) struct Describe {
 }
 
 impl Describe {
-    fn id(&self) -> &str {
-        self.positional_id.as_deref().or(self.flagged_id.as_deref()).unwrap_or_default()
-    }
-
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        let request = DescribeRequest { id: self.id().to_owned() };
+        let request = DescribeRequest { id: self.id.get().to_owned() };
         let response = match server.call(server.fleet().describe(request)).await {
             Ok(response) => response,
             Err(status) if status.code() == Code::NotFound => {
@@ -69,16 +63,19 @@ impl Describe {
 
     /// The failure, which names the first cluster whose ID starts with the given text, or resembles it.
     async fn unknown_cluster(&self, server: &Server) -> Result<Failure, Failure> {
-        let request =
-            ListRequest { id_prefix: self.id().to_owned(), page_size: 1, ..ListRequest::default() };
+        let request = ListRequest {
+            id_prefix: self.id.get().to_owned(),
+            page_size: 1,
+            ..ListRequest::default()
+        };
         let response = fetch_page(server, request).await?;
-        let failure = Failure::new(format!("no cluster is registered as {:?}", self.id()));
+        let failure = Failure::new(format!("no cluster is registered as {:?}", self.id.get()));
         if let Some(similar) = response.clusters.first() {
             return Ok(failure.hint(format!("muster cluster describe {}", similar.id)));
         }
 
         let all = fetch_page(server, ListRequest::default()).await?.clusters;
-        Ok(no_match::unknown_name(failure, "cluster", self.id(), all.iter().map(|it| &it.id)))
+        Ok(no_match::unknown_name(failure, "cluster", self.id.get(), all.iter().map(|it| &it.id)))
     }
 }
 

@@ -10,6 +10,7 @@ use muster_proto::v1::{
     CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
     RevokeEnrollmentTokenRequest,
 };
+use muster_state::fleet::tiers::resembles_production;
 use muster_state::limits::ENROLLMENT_TOKEN_SECONDS_MAX;
 use muster_text::go_duration;
 use muster_views::enrollment::{AgentSetup, uses_text};
@@ -18,8 +19,8 @@ use prost_types::Timestamp;
 use serde::Serialize;
 
 use super::enroll::Attributes;
-use super::fleet_failure;
 use super::json::time_json;
+use super::{fleet_failure, no_match};
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Format, Remote};
@@ -97,6 +98,13 @@ impl Create {
         let ttl = self.ttl.map(checked_ttl).transpose()?;
         let server = self.remote.connect(invocation).await?;
         let Attributes { region, tier, label } = self.attributes;
+        no_match::warn_of_region_case(&server, &region).await;
+        if resembles_production(&tier) {
+            output::write_stderr_line(&format!(
+                "warning: only the tier production makes a loss critical, not the tier {tier}"
+            ));
+        }
+
         let token = EnrollmentToken {
             description: self.description,
             cluster: self.cluster.unwrap_or_default(),

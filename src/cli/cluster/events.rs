@@ -1,11 +1,13 @@
 //! `muster cluster events`.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use clap::Args;
 use muster_base::calendar::TimeInput;
-use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
+use muster_proto::v1::{EventsRequest, EventsResponse, FleetCluster, FleetEvent, ListRequest};
 use muster_state::events::{all_kinds, kind_name};
+use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use serde::Serialize;
 use tonic::{Status, Streaming};
 
@@ -13,6 +15,8 @@ use super::event::{self, EventJson, event_json};
 use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
+use super::list::fetch_all;
+use super::scope::{Scope, ScopeFlags, label_of};
 use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -35,9 +39,8 @@ pub(crate) struct Events {
     /// Only events of these types, such as `ClusterLost`.
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = parse_type)]
     types: Vec<String>,
-    /// Only events of this cluster.
-    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
-    cluster: String,
+    #[command(flatten)]
+    scope: ScopeFlags,
     /// Only the newest events; 0: all. Default: 100, or all with `--since`.
     #[arg(long, value_name = "COUNT")]
     last: Option<u32>,
@@ -57,34 +60,104 @@ fn parse_type(text: &str) -> Result<String, String> {
 impl Events {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         if self.follow {
-            let formatter = EventFormatter::new(self.output);
-            let mut followed = FollowedEvents { request: self.request(invocation), formatter };
-            return follow(&self.connection, invocation, FAILED, &mut followed).await;
+            return self.follow(invocation).await;
         }
+
         let server = self.connection.connect(invocation).await?;
-        let failed = |status: Status| fleet_failure(&server, FAILED, &status);
-        let mut stream =
-            server.call(server.fleet().events(self.request(invocation))).await.map_err(failed)?;
-        let mut events = Vec::new();
-        while let Some(response) = stream.message().await.map_err(failed)? {
-            events.extend(response.events);
-        }
+        let filter = EventFilter::new(&server, &self.scope).await?;
+        let events = filter.fetch(&server, self.request(invocation)).await?.events;
         if events.is_empty() {
             note_empty_period("event", past_period(self.since, None, &invocation.environment));
         }
         output::data(&format_events(&events, self.output)?)
     }
 
+    async fn follow(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let mut followed = FollowedEvents {
+            request: self.request(invocation),
+            filter: EventFilter::default(),
+            formatter: EventFormatter::new(self.output),
+        };
+
+        // In the stream, the server would count events towards `--last` that the filter then drops.
+        if self.scope.are_given() {
+            let server = self.connection.connect(invocation).await?;
+            followed.filter = EventFilter::new(&server, &self.scope).await?;
+            let past = followed.filter.fetch(&server, followed.request.clone()).await?;
+            if followed.receive(past)?.is_break() {
+                return Ok(());
+            }
+        }
+        follow(&self.connection, invocation, FAILED, &mut followed).await
+    }
+
     fn request(&self, invocation: &Invocation) -> EventsRequest {
         EventsRequest {
-            before_id: String::new(),
-            after_id: String::new(),
             since: past_period(self.since, None, &invocation.environment).start,
             types: self.types.clone(),
-            cluster: self.cluster.clone(),
-            follow: self.follow,
             last: self.last.unwrap_or(if self.since.is_some() { 0 } else { LAST }),
+            ..EventsRequest::default()
         }
+    }
+}
+
+/// Narrows events to a scope. An event has a region and a tier, but other labels come from its cluster.
+#[derive(Default)]
+struct EventFilter {
+    scope: Scope,
+    /// By their IDs. Empty if the server applies the whole scope.
+    clusters: BTreeMap<String, FleetCluster>,
+}
+
+impl EventFilter {
+    async fn new(server: &Server, flags: &ScopeFlags) -> Result<EventFilter, Failure> {
+        let scope = flags.resolve(server).await?;
+        let mut clusters = BTreeMap::new();
+        if scope.needs_local_filter() {
+            let all = fetch_all(server, ListRequest::default()).await?;
+            clusters.extend(all.into_iter().map(|cluster| (cluster.id.clone(), cluster)));
+        }
+        Ok(EventFilter { scope, clusters })
+    }
+
+    /// Adds the part of the filter that the server can apply.
+    fn narrow(&self, request: EventsRequest) -> EventsRequest {
+        EventsRequest { cluster: self.scope.only_id().unwrap_or_default().to_owned(), ..request }
+    }
+
+    fn admits(&self, event: &FleetEvent) -> bool {
+        self.scope.admits(|key| match key {
+            CLUSTER_ID => Some(event.subject.as_str()),
+            REGION if !event.region.is_empty() => Some(event.region.as_str()),
+            TIER if !event.tier.is_empty() => Some(event.tier.as_str()),
+            _ => label_of(self.clusters.get(&event.subject)?, key),
+        })
+    }
+
+    /// The past events, merged into one response.
+    async fn fetch(
+        &self,
+        server: &Server,
+        mut request: EventsRequest,
+    ) -> Result<EventsResponse, Failure> {
+        let wanted = usize::try_from(request.last).unwrap_or(usize::MAX);
+        if self.scope.needs_local_filter() {
+            request.last = 0;
+        }
+
+        let failed = |status: Status| fleet_failure(server, FAILED, &status);
+        let stream = server.call(server.fleet().events(self.narrow(request))).await;
+        let mut stream = stream.map_err(failed)?;
+        let mut merged = EventsResponse::default();
+        while let Some(response) = stream.message().await.map_err(failed)? {
+            merged.events.extend(response.events.into_iter().filter(|event| self.admits(event)));
+            merged.last_id = response.last_id;
+        }
+
+        if wanted > 0 {
+            merged.events.drain(..merged.events.len().saturating_sub(wanted));
+        }
+        Ok(merged)
     }
 }
 
@@ -146,6 +219,7 @@ impl EventFormatter {
 struct FollowedEvents {
     /// For the events after those that were received.
     request: EventsRequest,
+    filter: EventFilter,
     formatter: EventFormatter,
 }
 
@@ -153,14 +227,16 @@ impl Subscription for FollowedEvents {
     type Message = EventsResponse;
 
     async fn open(&self, server: &Server) -> Result<Streaming<EventsResponse>, Status> {
-        server.call(server.fleet().events(self.request.clone())).await
+        let request = EventsRequest { follow: true, ..self.filter.narrow(self.request.clone()) };
+        server.call(server.fleet().events(request)).await
     }
 
-    fn receive(&mut self, message: EventsResponse) -> Result<ControlFlow<()>, Failure> {
+    fn receive(&mut self, mut message: EventsResponse) -> Result<ControlFlow<()>, Failure> {
         if !message.last_id.is_empty() {
             self.request.after_id = message.last_id;
             self.request.last = 0;
         }
+        message.events.retain(|event| self.filter.admits(event));
         output::stream(&self.formatter.append(&message.events)?)
     }
 

@@ -6,6 +6,7 @@ use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRe
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
 use super::list::fetch_page;
+use super::no_match;
 use super::update::show_changes;
 use crate::client::connect::{Invocation, Server};
 use crate::output::{self, Exit, Failure};
@@ -30,6 +31,7 @@ impl Label {
         let (ids, changes) = split_words(&self.words)?;
         let filter = Some(targets([self.flagged_ids, ids].concat(), self.filter.to_message())?);
         let server = self.options.remote.connect_for_plan(invocation).await?;
+        no_match::warn_of_filter(&server, &self.filter.to_message()).await;
         for key in &changes.remove_labels {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
         }

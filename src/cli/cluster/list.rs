@@ -9,7 +9,7 @@ use muster_views::urgency::{self, ListPart, OutagePhase};
 
 use super::filter::{Filter, Selection};
 use super::format::{FleetFormat, ListFormatter};
-use super::{fleet_failure, watch};
+use super::{fleet_failure, no_match, watch};
 use crate::arguments::listing::Headers;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -17,10 +17,13 @@ use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
+    /// Only the clusters with these IDs, such as `payroll,search`.
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    cluster: Vec<String>,
     #[command(flatten)]
     selection: Selection,
     #[command(flatten)]
-    pub(crate) filter: Filter,
+    filter: Filter,
     /// Order of the clusters. Default: by urgency in tables, otherwise by ID.
     #[arg(long, value_name = "ORDER")]
     sort: Option<Order>,
@@ -80,6 +83,8 @@ impl List {
         }
 
         let server = self.connection.connect(invocation).await?;
+        no_match::warn_of_filter(&server, &self.filter()).await;
+
         let limit = self.limit.unwrap_or(usize::MAX);
         // The server does not know these filters, so they may need more clusters than they print.
         let filters_locally = self.selection.needs_details();
@@ -108,6 +113,10 @@ impl List {
         }
     }
 
+    pub(super) fn filter(&self) -> ClusterFilter {
+        ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() }
+    }
+
     fn request(&self) -> ListRequest {
         let order = match self.order() {
             Order::Urgency | Order::Severity => ListOrder::Severity,
@@ -115,7 +124,7 @@ impl List {
         };
         ListRequest {
             id_prefix: self.selection.prefix.clone(),
-            filter: Some(self.filter.to_message()),
+            filter: Some(self.filter()),
             order: order.into(),
             critical_first: self.order() == Order::Urgency,
             ..ListRequest::default()
@@ -134,6 +143,22 @@ impl List {
     /// Whether a cluster matches the conditions that are not in the filter.
     pub(crate) fn shows(&self, cluster: &FleetCluster) -> bool {
         self.selection.admits(cluster)
+    }
+}
+
+/// The clusters of all pages.
+pub(super) async fn fetch_all(
+    server: &Server,
+    mut request: ListRequest,
+) -> Result<Vec<FleetCluster>, Failure> {
+    let mut clusters = Vec::new();
+    loop {
+        let page = fetch_page(server, request.clone()).await?;
+        clusters.extend(page.clusters);
+        if page.next_page_token.is_empty() {
+            return Ok(clusters);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) mod report;
 mod report_format;
 pub(crate) mod rotate;
 pub(crate) mod sample;
+pub(crate) mod scope;
 mod screen;
 pub(crate) mod side_effects;
 pub(crate) mod single_replica;

@@ -3,10 +3,11 @@
 use clap::Args;
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{DeclareOutageRequest, Outage as OutageMessage};
+use muster_state::selector::REGION;
 use serde::Serialize;
 
-use super::fleet_failure;
 use super::json::time_json;
+use super::{fleet_failure, no_match};
 use crate::arguments::times::past_period;
 use crate::client::connect::Invocation;
 use crate::client::remote::Remote;
@@ -43,6 +44,7 @@ impl Outage {
             OutageMessage { start: Some(start), end: Some(end), region: self.region.clone() };
 
         let server = self.remote.connect(invocation).await?;
+        no_match::warn_of_value(&server, REGION, &self.region).await;
         let request = DeclareOutageRequest { outage: Some(outage) };
         let response = server.call(server.fleet().declare_outage(request)).await;
         response

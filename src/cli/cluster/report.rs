@@ -12,7 +12,8 @@ use tonic::Code;
 
 use super::filter::{Filter, Selection};
 use super::report_format::{downtimes_table, report_json, report_table};
-use super::{fleet_failure, list};
+use super::scope::split_ids;
+use super::{fleet_failure, list, no_match};
 use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -60,8 +61,10 @@ enum ReportFormat {
 
 impl Report {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
-        self.ids.append(&mut self.flagged_ids);
         let server = self.connection.connect(invocation).await?;
+        self.ids.extend(split_ids(&server, &self.flagged_ids).await);
+        no_match::warn_of_filter(&server, &self.filter.to_message()).await;
+
         let period = past_period(self.since, self.until, &invocation.environment);
         let mut request = ReportRequest {
             filter: Some(ClusterFilter { ids: self.ids.clone(), ..self.filter.to_message() }),
@@ -127,16 +130,9 @@ async fn list_ids(
     filter: Option<ClusterFilter>,
     selection: &Selection,
 ) -> Result<BTreeSet<String>, Failure> {
-    let mut request = ListRequest { filter, ..ListRequest::default() };
-    let mut ids = BTreeSet::new();
-    loop {
-        let page = list::fetch_page(server, request.clone()).await?;
-        ids.extend(page.clusters.into_iter().filter(|it| selection.admits(it)).map(|it| it.id));
-        if page.next_page_token.is_empty() {
-            return Ok(ids);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let request = ListRequest { filter, ..ListRequest::default() };
+    let clusters = list::fetch_all(server, request).await?;
+    Ok(clusters.into_iter().filter(|it| selection.admits(it)).map(|it| it.id).collect())
 }
 
 async fn fetch_page(server: &Server, request: ReportRequest) -> Result<ReportResponse, Failure> {

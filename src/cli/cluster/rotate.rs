@@ -15,7 +15,7 @@ use tonic::Status;
 use super::change::{Mode, Plan, check_found, targets};
 use super::filter::Filter;
 use super::management::is_rotating;
-use super::{fleet_failure, sample};
+use super::{fleet_failure, no_match, sample};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
@@ -65,6 +65,8 @@ impl RotateSecrets {
         let mut filter = if all { filter } else { targets([flagged_ids, ids].concat(), filter)? };
 
         let server = options.remote.connect_for_plan(invocation).await?;
+        no_match::warn_of_filter(&server, &ClusterFilter { ids: Vec::new(), ..filter.clone() })
+            .await;
         let planned = send(&server, &filter, Mode::DryRun).await?;
         let plan = sample::plan(planned.requested.as_ref());
         let skipped = sample::plan(planned.skipped.as_ref());

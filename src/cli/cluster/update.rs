@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use muster_base::calendar::Zone;
 use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
+use muster_state::selector::{REGION, TIER};
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::labels_text;
 use prost_types::Timestamp;
@@ -13,6 +14,7 @@ use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
 use super::fleet_failure;
 use super::list::fetch_page;
+use super::scope::{is_own_registration, split_ids};
 use crate::client::connect::{Invocation, Server};
 use crate::format::changes::{Settings, changes};
 use crate::output::{self, Failure};
@@ -69,11 +71,42 @@ struct Changes {
     unmute: bool,
 }
 
+impl Changes {
+    /// Other commands select clusters with these flags. So beside a filter and another change, such
+    /// as `--state down --tier test --mute`, the user has probably meant a filter too.
+    fn likely_filter(&self) -> Option<String> {
+        if !self.mute && !self.unmute && self.interval.is_none() {
+            return None;
+        }
+        let (flag, key, value) = if let Some(tier) = &self.tier {
+            ("--tier", TIER, tier)
+        } else if let Some(region) = &self.region {
+            ("--region", REGION, region)
+        } else {
+            let (key, value) = self.label.first()?;
+            ("--label", key.as_str(), value)
+        };
+        Some(format!(
+            "{flag} gives these clusters the {key} {value:?}. To select clusters by it instead, \
+             use --selector {key}={value}"
+        ))
+    }
+}
+
 impl Update {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let mut filter = targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        filter.ids = split_ids(&server, &filter.ids).await;
+        if filter.ids.is_empty()
+            && let Some(doubt) = self.changes.likely_filter()
+        {
+            self.options.ask_or_warn(&doubt)?;
+        }
+
         let Changes { region, tier, label, interval, mute, unmute } = self.changes;
         let request = SetAttributesRequest {
-            filter: Some(targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?),
+            filter: Some(filter),
             region,
             tier,
             interval: interval.and_then(|it| it.try_into().ok()),
@@ -81,7 +114,6 @@ impl Update {
             muted: (mute || unmute).then_some(mute),
             ..SetAttributesRequest::default()
         };
-        let server = self.options.remote.connect_for_plan(invocation).await?;
         let with_muting = async || {
             let mut request = request.clone();
             if self.duration.is_some() || self.reason.is_some() {
@@ -108,7 +140,12 @@ pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest
         ..ListRequest::default()
     };
     // The change itself reports an invalid filter or a missing permission.
-    let Ok(page) = fetch_page(server, list).await else { return };
+    let Ok(mut page) = fetch_page(server, list).await else { return };
+    // Only its ID selects Muster's own registration.
+    if request.filter.as_ref().is_none_or(|filter| filter.ids.is_empty()) {
+        page.clusters.retain(|cluster| !is_own_registration(cluster));
+    }
+
     for old in page.clusters.into_iter().map(with_only_own_mute) {
         let lines = changes(
             &settings(&old, request, zone),

@@ -288,7 +288,7 @@ impl Subscription for Watch<'_> {
 
     async fn open(&self, server: &Server) -> Result<Streaming<WatchResponse>, Status> {
         let request = WatchRequest {
-            filter: Some(self.list.filter.to_message()),
+            filter: Some(self.list.filter()),
             resume_token: self.resume_token.clone(),
         };
         server.call(server.fleet().watch(request)).await

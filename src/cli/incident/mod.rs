@@ -13,19 +13,18 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
-use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use muster_views::fleet::is_about_cluster;
 use serde::Serialize;
 use tonic::{Code, Status};
 
 use self::format::{description_json, format_description, format_list, list_json};
 use self::reference::Reference;
-use crate::arguments::labels::{self, AttributeFlags};
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
-use crate::cluster::no_match;
+use crate::cluster::scope::ScopeFlags;
 use crate::output::{self, Exit, Failure};
 
 /// Show and acknowledge incidents. An incident is a persistent problem of a cluster, a region or
@@ -60,14 +59,8 @@ pub(crate) struct List {
     /// Only incidents with at least this severity.
     #[arg(long, value_parser = ["info", "warning", "critical"])]
     severity: Option<String>,
-    /// Only incidents of this cluster.
-    #[arg(long, value_name = "ID")]
-    cluster: Option<String>,
-    /// Only incidents with these labels, such as `team=data` or `tier=production`.
-    #[arg(short = 'l', long)]
-    selector: Option<String>,
     #[command(flatten)]
-    attributes: AttributeFlags,
+    scope: ScopeFlags,
     #[command(flatten)]
     remote: ListOptions,
 }
@@ -85,23 +78,18 @@ fn label_of<'a>(incident: &'a FleetIncident, key: &str) -> Option<&'a str> {
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
+        let scope = self.scope.resolve(&server).await?;
         let request = ListIncidentsRequest {
             all: self.all,
             min_severity: self.severity.unwrap_or_default(),
-            cluster: self.cluster.unwrap_or_default(),
+            cluster: scope.only_id().unwrap_or_default().to_owned(),
             ..ListIncidentsRequest::default()
         };
         let mut response = fetch_all(&server, request).await?;
-        if let Some(text) =
-            &labels::selector(&self.attributes.conditions(), self.selector.as_deref(), "")
-        {
-            let selector = Selector::parse(text).map_err(|_| {
-                Failure::new("the selector must be like team=data,tier=production")
-                    .exit(Exit::Usage)
-            })?;
-            no_match::warn_of_selector(&server, text).await;
-            response.incidents.retain(|incident| selector.matches(|key| label_of(incident, key)));
+        if scope.needs_local_filter() {
+            response.incidents.retain(|incident| scope.admits(|key| label_of(incident, key)));
         }
+
         let ids = response.incidents.iter().map(|incident| incident.id.to_string()).collect();
         self.remote.print(Listing::of_table(ids, format_list(&response), list_json(&response)))
     }
@@ -111,7 +99,10 @@ impl List {
 pub(crate) struct Describe {
     /// ID of the incident, as in `muster incident list`, or of a cluster for its most severe open
     /// incident. Write `cluster:ID` if the cluster's ID is a number.
-    id: Reference,
+    #[arg(required = true)]
+    id: Option<Reference>,
+    #[arg(long, value_name = "ID", hide = true, conflicts_with = "id", value_parser = Reference::of_cluster)]
+    cluster: Option<Reference>,
     #[command(flatten)]
     remote: Remote,
 }
@@ -119,7 +110,10 @@ pub(crate) struct Describe {
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let ids = self.id.resolve(&server).await?;
+        let ids = match self.id.or(self.cluster) {
+            Some(reference) => reference.resolve(&server).await?,
+            None => Vec::new(),
+        };
         let (id, others) =
             ids.split_first().ok_or_else(|| Failure::new("there is no such incident"))?;
         if !others.is_empty() {
@@ -144,6 +138,15 @@ pub(crate) struct Acknowledge {
     /// cluster's ID is a number. If one is unknown or resolved, none is acknowledged.
     #[arg(value_name = "ID", required = true)]
     ids: Vec<Reference>,
+    #[arg(
+        long,
+        value_name = "ID",
+        value_delimiter = ',',
+        hide = true,
+        conflicts_with = "ids",
+        value_parser = Reference::of_cluster
+    )]
+    cluster: Vec<Reference>,
     /// A note for other operators, such as who is working on it. It replaces an earlier one.
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
@@ -158,7 +161,7 @@ struct AcknowledgedJson<'a> {
 
 impl Acknowledge {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let references = BTreeSet::from_iter(self.ids);
+        let references = BTreeSet::from_iter([self.ids, self.cluster].concat());
         check_count(references.len())?;
 
         let server = self.remote.connect(invocation).await?;

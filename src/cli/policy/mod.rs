@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use muster_base::calendar::Zone;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
-    PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
+    AccessPolicy, ConfirmPoliciesRequest, Effects, FleetCluster, ListPoliciesRequest,
+    ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
 };
+use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::users::principal_of;
 use serde::Serialize;
@@ -29,6 +30,7 @@ use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
 use crate::cluster::effects::EffectJson;
 use crate::cluster::sample::SampleJson;
+use crate::cluster::scope::{ScopeFlags, assigned_label_of};
 use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::{effects, fleet_failure, no_match, sample};
 use crate::output::{self, Failure};
@@ -37,7 +39,7 @@ use crate::output::{self, Failure};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Policy {
     /// List the policies, and how far their clusters have applied them.
-    List(ListOptions),
+    List(List),
     /// Print a policy with its clusters.
     Describe(Describe),
     /// Create a policy, after a plan with the affected clusters. It replaces a policy of the same name.
@@ -49,6 +51,14 @@ pub(crate) enum Policy {
     Delete(Delete),
     /// After a restore, make agents replace their newer policies with the restored ones.
     Confirm(ConfirmOptions),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    options: ListOptions,
 }
 
 #[derive(Debug, Args)]
@@ -112,12 +122,7 @@ pub(crate) struct Delete {
 
 pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        Policy::List(options) => {
-            let response = list(&options.connect(invocation).await?, String::new()).await?;
-            let policies = response.policies.iter().filter_map(|status| status.policy.as_ref());
-            let names = policies.map(|policy| policy.name.clone()).collect();
-            options.print(Listing::of_table(names, list_table(&response), list_json(&response)))
-        }
+        Policy::List(command) => command.run(invocation).await,
         Policy::Describe(Describe { name, remote }) => {
             let response = list(&remote.connect(invocation).await?, name.get().to_owned()).await?;
             let status = response.policies.first().cloned().unwrap_or_default();
@@ -137,6 +142,30 @@ pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), 
         }
         Policy::Confirm(options) => confirm(&options, invocation).await,
     }
+}
+
+impl List {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.connect(invocation).await?;
+        let scope = self.scope.resolve(&server).await?;
+        let mut response = list(&server, String::new()).await?;
+        if !scope.is_whole_fleet() {
+            let clusters = scope.clusters(&server).await?;
+            response.policies.retain(|status| selects_any(status, &clusters));
+        }
+
+        let policies = response.policies.iter().filter_map(|status| status.policy.as_ref());
+        let names = policies.map(|policy| policy.name.clone()).collect();
+        self.options.print(Listing::of_table(names, list_table(&response), list_json(&response)))
+    }
+}
+
+fn selects_any(status: &PolicyStatus, clusters: &[FleetCluster]) -> bool {
+    let Some(policy) = &status.policy else { return false };
+    // A selector that this release cannot read may match, so its policy stays in the list.
+    let selector = Selector::parse(&policy.selector).unwrap_or_default();
+    let mut candidates = clusters.iter().filter(|cluster| !cluster.enterprise_server);
+    candidates.any(|cluster| selector.matches(|key| assigned_label_of(cluster, key)))
 }
 
 impl Create {

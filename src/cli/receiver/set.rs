@@ -2,9 +2,8 @@
 
 use clap::{Args, ValueEnum as _};
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{
-    ListRequest, NotificationReceiver, SetReceiverRequest, SetReceiverResponse,
-};
+use muster_proto::v1::{NotificationReceiver, SetReceiverRequest, SetReceiverResponse};
+use muster_state::selector::REGION;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::shell::quote;
 use serde::Serialize;
@@ -286,7 +285,10 @@ async fn send(
              resolved"
         ));
     }
-    warn_of_unknown_regions(server, &regions).await;
+    // A misspelled region would hide all incidents of the intended one from the receiver.
+    for region in &regions {
+        no_match::warn_of_value(server, REGION, region).await;
+    }
     print_added(&name, &secret, options.remote.output)
 }
 
@@ -311,23 +313,6 @@ fn print_added(name: &str, secret: &str, format: Format) -> Result<(), Failure> 
                 "receiver {name} is set. This secret signs its requests and is not shown again:"
             ));
             output::secret(&format!("{secret}\n"))
-        }
-    }
-}
-
-/// A misspelled region would hide all incidents of the intended one from the receiver.
-async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
-    if regions.is_empty() {
-        return;
-    }
-    let request = ListRequest { page_size: 1, ..ListRequest::default() };
-    // The receiver is set, and its secret must be printed even if this fails.
-    let Ok(fleet) = server.call(server.fleet().list(request)).await else { return };
-    for region in regions {
-        if !fleet.counts.iter().any(|count| count.region == *region) {
-            output::write_stderr_line(&format!(
-                "warning: no cluster has the region {region:?}: compare it with muster cluster list"
-            ));
         }
     }
 }

@@ -12,8 +12,10 @@ mod update;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    ClusterFilter, ListRequest, ListSilencesRequest, ListSilencesResponse, SummaryRequest,
+    ClusterFilter, FleetCluster, ListRequest, ListSilencesRequest, ListSilencesResponse,
+    MaintenanceWindow, SummaryRequest,
 };
+use muster_state::selector::Selector;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
@@ -28,6 +30,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::change::{Plan, check_found};
 use crate::cluster::list::fetch_page;
+use crate::cluster::scope::{ScopeFlags, label_of};
 use crate::cluster::{fleet_failure, no_match};
 use crate::output::{self, Failure};
 
@@ -38,7 +41,7 @@ const PLAN_IDS: u32 = 100;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Silence {
     /// List the running and the planned silences.
-    List(ListOptions),
+    List(List),
     /// Print a silence with its clusters and times.
     Describe(Describe),
     /// Silence single clusters, or those that a selector matches: now, later, or on a schedule.
@@ -62,6 +65,14 @@ pub(crate) enum Silence {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    options: ListOptions,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Describe {
     #[command(flatten)]
     name: Name,
@@ -71,10 +82,7 @@ pub(crate) struct Describe {
 
 pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(), Failure> {
     let change = match command {
-        Silence::List(options) => {
-            let silences = fetch_listing(&options.connect(invocation).await?, "").await?;
-            return options.print(silences.listing());
-        }
+        Silence::List(command) => return command.run(invocation).await,
         Silence::Describe(command) => return command.run(invocation).await,
         Silence::Create(command) => Box::pin(command.run(invocation)).await,
         Silence::Update(command) => Box::pin(command.run(invocation)).await,
@@ -82,6 +90,28 @@ pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(),
         Silence::Delete(command) => Box::pin(command.with_schedule().run(invocation)).await,
     };
     change.map_err(|failure| failure.of_change_by("onCall"))
+}
+
+impl List {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.connect(invocation).await?;
+        let scope = self.scope.resolve(&server).await?;
+        let mut silences = fetch_listing(&server, "").await?;
+        if !scope.is_whole_fleet() {
+            let clusters = scope.clusters(&server).await?;
+            silences.entries.retain(|silence| covers_any(silence, &clusters));
+        }
+        self.options.print(silences.listing())
+    }
+}
+
+fn covers_any(silence: &MaintenanceWindow, clusters: &[FleetCluster]) -> bool {
+    if !silence.clusters.is_empty() {
+        return clusters.iter().any(|cluster| silence.clusters.contains(&cluster.id));
+    }
+    // A selector that this release cannot read may match, so its silence stays in the list.
+    let selector = Selector::parse(&silence.selector).unwrap_or_default();
+    clusters.iter().any(|cluster| selector.matches(|key| label_of(cluster, key)))
 }
 
 impl Describe {

@@ -66,6 +66,17 @@ impl Selector {
         self.requirements.iter().any(|requirement| requirement.key == CLUSTER_ID)
     }
 
+    /// Each key with each value that `=` or `in` asks for.
+    pub fn wanted_values(&self) -> Vec<(&str, &str)> {
+        let mut wanted = Vec::new();
+        for Requirement { key, condition } in &self.requirements {
+            if let Condition::In(values) = condition {
+                wanted.extend(values.iter().map(|value| (key.as_str(), value.as_str())));
+            }
+        }
+        wanted
+    }
+
     /// Whether a set of labels matches. `value` returns the value of a key, or `None` if the label
     /// is absent.
     pub fn matches<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {

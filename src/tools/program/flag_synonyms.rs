@@ -58,19 +58,20 @@ pub(super) fn add(command: Command, path: &str) -> Command {
 mod tests {
     use crate::program::definitions;
 
-    /// The flags that a command lacks, although it has another one of the four.
-#[rustfmt::skip]
-const EXCEPTIONS: [(&str, &str); 7] = [
-        // Records and events have no labels, and their servers filter only by the ID.
+    /// The flags that a list lacks, or another command that has one of the four.
+    const EXCEPTIONS: [(&str, &str); 9] = [
+        // Records have no labels. `--cluster` searches in the name of the resource.
         ("audit list", "region tier label"),
-        ("cluster events", "region tier label"),
+        // `cluster describe` names the receivers of a cluster.
+        ("receiver list", "cluster region tier label"),
         // These are about single clusters, or about one region.
+        ("cluster delete", "region tier label"),
         ("cluster describe", "region tier label"),
         ("cluster outage", "cluster tier label"),
+        ("incident ack", "region tier label"),
+        ("incident describe", "region tier label"),
         ("silence delete", "region tier label"),
         ("silence end", "region tier label"),
-        // `cluster describe` shows one cluster.
-        ("cluster list", "cluster"),
     ];
 
     #[test]
@@ -92,7 +93,8 @@ const EXCEPTIONS: [(&str, &str); 7] = [
                 let lacking: Vec<_> = FLAGS.into_iter().filter(|it| !names.contains(it)).collect();
                 let path = format!("{noun} {}", verb.get_name());
                 let is_known = EXCEPTIONS.contains(&(&path, &lacking.join(" ")));
-                assert!(lacking.is_empty() || lacking == FLAGS || is_known, "{path}: {lacking:?}");
+                let selects_nothing = lacking == FLAGS && verb.get_name() != "list";
+                assert!(lacking.is_empty() || selects_nothing || is_known, "{path}: {lacking:?}");
             }
         }
     }

@@ -77,6 +77,8 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
         follow(&replicas, "watch", &["cluster", "list", "--watch", "-o", "json"]);
     let (mut events, followed) =
         follow(&replicas, "events", &["cluster", "events", "--follow", "-o", "json"]);
+    let in_region = ["cluster", "events", "--follow", "--region", "eu", "-o", "json"];
+    let (_regional_events, regional) = follow(&replicas, "regional", &in_region);
     wait_printed(&watched, "state", "HEALTHY");
 
     let set = ["cluster", "update", "pach-1", "--interval", "1s", "--region", "eu"];
@@ -96,6 +98,8 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert_eq!(cli.ok(&["cluster", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
     assert_eq!(cli.ok(&["cluster", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));
+    wait_printed(&regional, "type", "ClusterLost");
+    assert!(!fs::read_to_string(&regional).unwrap().contains("pach-2"));
     let table = cli.ok(&["cluster", "list"]);
     assert!(table.lines().nth(1).unwrap().starts_with("pach-1"), "most severe first:\n{table}");
     let description = cli.ok(&["cluster", "describe", "pach-1"]);

@@ -163,3 +163,102 @@ async fn the_flags_for_attributes_set_and_select_them() {
     assert!(admin.ok("policy describe p").contains("tier=production,team=hr"));
     admin.fails("backup verify latest", 2, "never hands out");
 }
+
+/// Three clusters: `a` and `b` in the region `eu`, and `c` in `us`.
+async fn fleet_in_two_regions() -> Administrator {
+    let admin = Administrator::start().await;
+    for (id, region, team) in [("a", "eu", "hr"), ("b", "eu", "data"), ("c", "us", "hr")] {
+        admin.ok(&format!("license add-cluster --id {id} --address grpc://127.0.0.1:1"));
+        admin.ok(&format!("cluster update {id} --region {region} --tier test --label team={team}"));
+    }
+    admin
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_are_narrowed_to_the_selected_clusters() {
+    let admin = fleet_in_two_regions().await;
+    admin.ok("silence create europe --region eu --for 1h --yes");
+    admin.ok("silence create single --cluster c --for 1h --yes");
+    admin.ok("policy create hr --label team=hr --group g --role repoReader --yes");
+    admin.ok("policy create only-b --cluster b --group g --role repoReader --yes");
+
+    for (command, names) in [
+        ("cluster list --cluster a,c", "a\nc\n"),
+        ("silence list --cluster a", "europe\n"),
+        ("silence list --region us", "single\n"),
+        ("silence list --label team=hr", "europe\nsingle\n"),
+        ("policy list --cluster b", "only-b\n"),
+        ("policy list --region us", "hr\n"),
+    ] {
+        assert_eq!(admin.ok(&format!("{command} -o name")), names, "{command}");
+    }
+
+    for (flags, subjects) in [
+        ("--cluster a,c", "ac"),
+        ("--cluster a --cluster b", "ab"),
+        ("--region eu", "ab"),
+        ("--label team=hr", "ac"),
+        ("--region eu --last 1", "b"),
+    ] {
+        let listed = admin.json(&format!("cluster events --type ClusterRegistered {flags}"));
+        let events = listed["events"].as_array().unwrap();
+        let found: String = events.iter().map(|it| it["subject"].as_str().unwrap()).collect();
+        assert_eq!(found, subjects, "{flags}");
+    }
+
+    assert_eq!(admin.json("cluster update --cluster a,b --tier dev --yes")["clusters"], 2);
+    admin.ok("cluster delete --cluster c --yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_no_cluster_has_causes_a_warning() {
+    let admin = fleet_in_two_regions().await;
+    let region = r#"no cluster has the region "EU"; the closest is "eu""#;
+    for (command, warning) in [
+        ("cluster list --region EU", region),
+        ("cluster report --region EU,us", region),
+        ("cluster events --region EU,us", region),
+        ("cluster outage --region EU --from 10m --until 5m", region),
+        ("silence create s --region EU,us --for 1h --yes", region),
+        ("policy create p --region EU,us --group g --role repoReader --yes", region),
+        ("cluster list --tier te", r#"the tier "te"; the closest is "test""#),
+        ("incident list --cluster A", r#"registered as "A"; the closest ID is "a""#),
+        ("cluster events --cluster a,x", r#"no cluster is registered as "x""#),
+    ] {
+        let ran = admin.run(command);
+        assert!(ran.code == 0 && ran.err.contains(warning), "{command}: {ran:?}");
+    }
+    // This report fails anyway, because the clusters have no agents.
+    assert!(admin.run("access list --region EU,us").err.contains(region));
+    for command in ["cluster list --region eu,us --label team=hr", "incident list --cluster a,b"] {
+        assert_eq!(admin.run(command).err, "", "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_use_of_a_region_in_another_case_causes_a_warning() {
+    let admin = fleet_in_two_regions().await;
+    let warning = "region EU differs from eu only in case";
+    assert!(!admin.run("doctor").out.contains(warning));
+    for command in [
+        "cluster enrollment-token create --region EU",
+        "cluster update a --region EU --dry-run -o json",
+        "cluster update a --region EU",
+        "cluster update c --region EU",
+    ] {
+        assert!(admin.run(command).err.contains(warning), "{command}");
+    }
+    assert_eq!(admin.run("doctor").out.matches(warning).count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_says_that_its_tier_is_no_filter() {
+    let admin = fleet_in_two_regions().await;
+    let doubt = "use --selector tier=dev";
+    assert!(
+        admin.run("cluster update -l team=data --tier dev --mute --dry-run").err.contains(doubt)
+    );
+    for command in ["-l team=data --tier dev", "b --tier dev --mute"] {
+        assert!(!admin.run(&format!("cluster update {command} --dry-run")).err.contains(doubt));
+    }
+}

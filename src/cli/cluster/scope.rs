@@ -1,0 +1,137 @@
+//! The clusters to which a list of other things is narrowed, such as incidents, events or silences.
+
+use clap::Args;
+use muster_base::license::SELF_ID;
+use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
+use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
+
+use super::list::fetch_all;
+use super::no_match;
+use crate::arguments::labels::{self, AttributeFlags};
+use crate::client::connect::Server;
+use crate::output::{Exit, Failure};
+
+// Not a doc comment: clap would print it as the description of the commands.
+#[derive(Debug, Args)]
+pub(crate) struct ScopeFlags {
+    /// Only the clusters with these IDs, such as `payroll,search`.
+    #[arg(long, value_name = "ID")]
+    cluster: Vec<String>,
+    /// Only clusters with these labels, in Kubernetes syntax, such as `team=data,tier!=test`.
+    #[arg(short = 'l', long)]
+    selector: Option<String>,
+    #[command(flatten)]
+    attributes: AttributeFlags,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Scope {
+    /// Empty for any ID.
+    ids: Vec<String>,
+    /// The text of `selector`.
+    labels: String,
+    selector: Selector,
+}
+
+impl ScopeFlags {
+    pub(crate) fn are_given(&self) -> bool {
+        !self.cluster.is_empty() || !self.labels().is_empty()
+    }
+
+    /// Also warns of IDs and labels that no cluster has.
+    pub(crate) async fn resolve(&self, server: &Server) -> Result<Scope, Failure> {
+        let labels = self.labels();
+        let selector = Selector::parse(&labels).map_err(|_| {
+            Failure::new("the selector must be like team=data,tier=production").exit(Exit::Usage)
+        })?;
+        let mut ids = split_ids(server, &self.cluster).await;
+        ids.retain(|id| !id.is_empty());
+
+        no_match::warn_of_ids(server, &ids).await;
+        no_match::warn_of_selector(server, &labels).await;
+        Ok(Scope { ids, labels, selector })
+    }
+
+    fn labels(&self) -> String {
+        let conditions = self.attributes.conditions();
+        labels::selector(&conditions, self.selector.as_deref(), "").unwrap_or_default()
+    }
+}
+
+impl Scope {
+    pub(crate) fn is_whole_fleet(&self) -> bool {
+        self.ids.is_empty() && self.selector.is_empty()
+    }
+
+    /// Servers can narrow their lists to one cluster, but not to several.
+    pub(crate) fn only_id(&self) -> Option<&str> {
+        match self.ids.as_slice() {
+            [id] => Some(id),
+            _ => None,
+        }
+    }
+
+    /// Whether a server that gets [`Scope::only_id`] returns more than this scope.
+    pub(crate) fn needs_local_filter(&self) -> bool {
+        self.ids.len() > 1 || !self.selector.is_empty()
+    }
+
+    /// `label` returns the value for a key of selectors, including [`CLUSTER_ID`].
+    pub(crate) fn admits<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let is_named = self.ids.is_empty()
+            || label(CLUSTER_ID).is_some_and(|id| self.ids.iter().any(|named| named == id));
+        is_named && self.selector.matches(label)
+    }
+
+    /// The registered clusters in this scope, without Muster itself.
+    pub(crate) async fn clusters(&self, server: &Server) -> Result<Vec<FleetCluster>, Failure> {
+        let filter = ClusterFilter {
+            ids: self.ids.clone(),
+            selector: self.labels.clone(),
+            ..ClusterFilter::default()
+        };
+        let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
+        let mut clusters = fetch_all(server, request).await?;
+        clusters.retain(|cluster| !is_own_registration(cluster));
+        Ok(clusters)
+    }
+}
+
+/// The IDs in the values of `--cluster`. Commas separate them, unless they are part of a registered ID.
+pub(super) async fn split_ids(server: &Server, values: &[String]) -> Vec<String> {
+    let mut ids = Vec::new();
+    for value in values {
+        let whole = std::slice::from_ref(value);
+        if value.contains(',') && !no_match::unknown_ids(server, whole).await.is_empty() {
+            ids.extend(value.split(',').map(|id| id.trim().to_owned()));
+        } else {
+            ids.push(value.clone());
+        }
+    }
+    ids
+}
+
+pub(super) fn is_own_registration(cluster: &FleetCluster) -> bool {
+    cluster.enterprise_server && cluster.id == SELF_ID
+}
+
+/// The value that a selector sees for this key.
+pub(crate) fn label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
+    let attribute = match key {
+        CLUSTER_ID => &cluster.id,
+        REGION => &cluster.region,
+        TIER => &cluster.tier,
+        _ => return cluster.labels.get(key).map(String::as_str),
+    };
+    if attribute.is_empty() { None } else { Some(attribute) }
+}
+
+/// As [`label_of`], but without what only the agent reports, which policies ignore.
+pub(crate) fn assigned_label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
+    let is_reported = if key == REGION {
+        cluster.region_reported
+    } else {
+        cluster.reported_labels.iter().any(|reported| reported == key)
+    };
+    if is_reported { None } else { label_of(cluster, key) }
+}
