@@ -6,6 +6,7 @@ use muster_proto::v1::{
     ClusterCount, ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent,
     FleetIncident, IntervalSource, Liveness, ProbeOutcome, SummaryResponse,
 };
+use muster_state::fleet::OWN_ID;
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
 
@@ -25,6 +26,11 @@ pub const STATES: [ClusterState; 6] = [
 pub fn maintenance_text(summary: &SummaryResponse) -> String {
     let total = summary.total.saturating_sub(u64::from(summary.own_registration.is_some()));
     format!("{} of {total} clusters are in maintenance", summary.in_maintenance.min(total))
+}
+
+/// Muster registers itself for its license, but is no cluster to its users.
+pub fn is_own_registration(cluster: &FleetCluster) -> bool {
+    cluster.id == OWN_ID && cluster.enterprise_server
 }
 
 /// Muster registers itself for its license, but is not a cluster to its users. So counts for people omit it.

@@ -222,8 +222,10 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
                     "Users of connector {id} have enrolled for one-time codes, but their password \
                      alone signs them in."
                 ),
-                "Set requireTOTP: true again, or delete the enrollments with muster user reset-totp.",
-                &format!("muster connector describe {}", quote(id))));
+                "Set requireTOTP: true again, or delete the enrollments with muster user \
+                 reset-totp.",
+                &format!("muster connector describe {}", quote(id)),
+            ));
         }
     }
     findings

@@ -9,7 +9,6 @@ use clap::{Args, Subcommand};
 use muster_proto::v1::{
     AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
     GetAccessResponse, GetOwnAccessRequest, GetOwnAccessResponse, LeftoverRole, ListAccessRequest,
-    ListRequest,
 };
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
@@ -23,7 +22,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::cluster::filter::{Filter, Selection};
 use crate::cluster::json::time_json;
-use crate::cluster::list::fetch_page;
+use crate::cluster::list::fetch_ids;
 use crate::cluster::no_match;
 use crate::cluster::sample::SampleJson;
 use crate::cluster::{fleet_failure, sample};
@@ -212,17 +211,7 @@ impl Query {
             return Ok(filter);
         }
 
-        let mut request = ListRequest { filter: Some(filter), ..ListRequest::default() };
-        let mut ids = Vec::new();
-        loop {
-            let page = fetch_page(server, request.clone()).await?;
-            let selected = page.clusters.into_iter().filter(|it| self.selection.admits(it));
-            ids.extend(selected.map(|cluster| cluster.id));
-            if page.next_page_token.is_empty() {
-                break;
-            }
-            request.page_token = page.next_page_token;
-        }
+        let mut ids = Vec::from_iter(fetch_ids(server, Some(filter), &self.selection).await?);
 
         // A report that silently left out a mistyped cluster would look complete.
         if let Some(missing) = self.cluster.iter().find(|id| !ids.contains(id)) {

@@ -10,11 +10,12 @@ use muster_proto::v1::{
     AccessPolicy, FleetCluster, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest,
 };
 use muster_state::limits;
-use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_state::selector::{REGION, Selector, TIER};
 use prost::Message as _;
 
 use super::plan::Change;
 use super::request::{Request, attributes};
+use crate::cluster::scope::assigned_label_of;
 
 /// Returns the changes that must precede all others. A deletion moves there.
 pub(super) fn prepare(
@@ -74,7 +75,7 @@ fn gains_cluster(
         .iter()
         .filter_map(|change| clusters.get(&change.name).zip(attributes(change)));
     changed.any(|(cluster, request)| {
-        !selector.matches(|key| label(cluster, key))
+        !selector.matches(|key| assigned_label_of(cluster, key))
             && selector.matches(|key| new_label(cluster, request, key))
     })
 }
@@ -98,18 +99,6 @@ fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> 
     (shares_roles && is_valid).then_some(both)
 }
 
-/// A label as policies see it: without what the agent reports.
-fn label<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
-    match key {
-        CLUSTER_ID => Some(&cluster.id),
-        REGION if cluster.region_reported => None,
-        REGION => non_empty(&cluster.region),
-        TIER => non_empty(&cluster.tier),
-        _ if cluster.reported_labels.iter().any(|reported| reported == key) => None,
-        _ => cluster.labels.get(key).map(String::as_str),
-    }
-}
-
 fn new_label<'a>(
     cluster: &'a FleetCluster,
     request: &'a SetAttributesRequest,
@@ -118,7 +107,11 @@ fn new_label<'a>(
     match (key, request.region.as_deref(), request.tier.as_deref()) {
         (REGION, Some(value), _) | (TIER, _, Some(value)) => non_empty(value),
         _ if request.remove_labels.iter().any(|removed| removed == key) => None,
-        _ => request.set_labels.get(key).map(String::as_str).or_else(|| label(cluster, key)),
+        _ => request
+            .set_labels
+            .get(key)
+            .map(String::as_str)
+            .or_else(|| assigned_label_of(cluster, key)),
     }
 }
 

@@ -53,8 +53,10 @@ impl Configuration {
         let mut grants = BTreeSet::new();
         for policy in self.policies.values() {
             let selector = Selector::parse(&policy.selector).unwrap();
-            for (id, _) in
-                self.clusters.iter().filter(|(_, it)| selector.matches(|key| label(it, key)))
+            for (id, _) in self
+                .clusters
+                .iter()
+                .filter(|(_, it)| selector.matches(|key| assigned_label_of(it, key)))
             {
                 for role in &policy.roles {
                     grants.extend(

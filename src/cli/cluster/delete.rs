@@ -1,9 +1,9 @@
 //! `muster cluster delete`.
 
 use clap::Args;
-use muster_base::license::SELF_ID;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_proto::v1::DescribeRequest;
+use muster_views::fleet::is_own_registration;
 use serde::Serialize;
 use tonic::Code;
 
@@ -83,7 +83,7 @@ impl Delete {
             fleet_failure(server, "cannot find the cluster at", &status)
         })?;
         let cluster = described.cluster.unwrap_or_default();
-        if cluster.id == SELF_ID && cluster.enterprise_server {
+        if is_own_registration(&cluster) {
             return Err(Failure::new(
                 "localhost is Muster's own registration, without which Muster rejects most users",
             ));

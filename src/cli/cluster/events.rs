@@ -105,7 +105,7 @@ impl Events {
 #[derive(Default)]
 struct EventFilter {
     scope: Scope,
-    /// By their IDs. Empty if the server applies the whole scope.
+    /// By their IDs. Only a selector needs them.
     clusters: BTreeMap<String, FleetCluster>,
 }
 
@@ -113,7 +113,7 @@ impl EventFilter {
     async fn new(server: &Server, flags: &ScopeFlags) -> Result<EventFilter, Failure> {
         let scope = flags.resolve(server).await?;
         let mut clusters = BTreeMap::new();
-        if scope.needs_local_filter() {
+        if scope.has_selector() {
             let all = fetch_all(server, ListRequest::default()).await?;
             clusters.extend(all.into_iter().map(|cluster| (cluster.id.clone(), cluster)));
         }

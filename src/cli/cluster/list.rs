@@ -1,5 +1,7 @@
 //! `muster cluster list`.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, ValueEnum};
 use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, Liveness,
@@ -160,6 +162,16 @@ pub(super) async fn fetch_all(
         }
         request.page_token = page.next_page_token;
     }
+}
+
+/// The IDs of the clusters that match both the server's filter and the selection.
+pub(crate) async fn fetch_ids(
+    server: &Server,
+    filter: Option<ClusterFilter>,
+    selection: &Selection,
+) -> Result<BTreeSet<String>, Failure> {
+    let clusters = fetch_all(server, ListRequest { filter, ..ListRequest::default() }).await?;
+    Ok(clusters.into_iter().filter(|it| selection.admits(it)).map(|it| it.id).collect())
 }
 
 pub(crate) async fn fetch_page(

@@ -1,11 +1,10 @@
 //! `muster cluster report`.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::{Args, ValueEnum};
 use muster_base::calendar::TimeInput;
-use muster_proto::v1::{ClusterFilter, ListRequest, ReportRequest, ReportResponse};
+use muster_proto::v1::{ClusterFilter, ReportRequest, ReportResponse};
 use muster_views::availability::{csv_header, csv_rows, forgotten_clusters, parse_month};
 use prost_types::Timestamp;
 use tonic::Code;
@@ -94,7 +93,7 @@ impl Report {
             output::write_stderr_line(&format!("warning: {forgotten}"));
         }
         if self.selection.needs_details() {
-            let selected = list_ids(&server, request.filter, &self.selection).await?;
+            let selected = list::fetch_ids(&server, request.filter, &self.selection).await?;
             report.clusters.retain(|cluster| selected.contains(&cluster.id));
         }
 
@@ -115,7 +114,7 @@ impl Report {
             return Ok(());
         }
         let filter = ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() };
-        let mut known = list_ids(server, Some(filter), &Selection::default()).await?;
+        let mut known = list::fetch_ids(server, Some(filter), &Selection::default()).await?;
         known.extend(report.clusters.iter().map(|cluster| cluster.id.clone()));
 
         let Some(id) = self.ids.iter().find(|id| !known.contains(*id)) else { return Ok(()) };
@@ -123,16 +122,6 @@ impl Report {
             .hint("muster cluster list")
             .hint("for a deleted cluster, give a period in which it existed"))
     }
-}
-
-async fn list_ids(
-    server: &Server,
-    filter: Option<ClusterFilter>,
-    selection: &Selection,
-) -> Result<BTreeSet<String>, Failure> {
-    let request = ListRequest { filter, ..ListRequest::default() };
-    let clusters = list::fetch_all(server, request).await?;
-    Ok(clusters.into_iter().filter(|it| selection.admits(it)).map(|it| it.id).collect())
 }
 
 async fn fetch_page(server: &Server, request: ReportRequest) -> Result<ReportResponse, Failure> {

@@ -1,9 +1,9 @@
 //! The clusters to which a list of other things is narrowed, such as incidents, events or silences.
 
 use clap::Args;
-use muster_base::license::SELF_ID;
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
 use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_views::fleet::is_own_registration;
 
 use super::list::fetch_all;
 use super::no_match;
@@ -63,6 +63,10 @@ impl Scope {
         self.ids.is_empty() && self.selector.is_empty()
     }
 
+    pub(crate) fn has_selector(&self) -> bool {
+        !self.selector.is_empty()
+    }
+
     /// Servers can narrow their lists to one cluster, but not to several.
     pub(crate) fn only_id(&self) -> Option<&str> {
         match self.ids.as_slice() {
@@ -73,7 +77,7 @@ impl Scope {
 
     /// Whether a server that gets [`Scope::only_id`] returns more than this scope.
     pub(crate) fn needs_local_filter(&self) -> bool {
-        self.ids.len() > 1 || !self.selector.is_empty()
+        self.ids.len() > 1 || self.has_selector()
     }
 
     /// `label` returns the value for a key of selectors, including [`CLUSTER_ID`].
@@ -111,10 +115,6 @@ pub(super) async fn split_ids(server: &Server, values: &[String]) -> Vec<String>
     ids
 }
 
-pub(super) fn is_own_registration(cluster: &FleetCluster) -> bool {
-    cluster.enterprise_server && cluster.id == SELF_ID
-}
-
 /// The value that a selector sees for this key.
 pub(crate) fn label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
     let attribute = match key {
@@ -128,10 +128,10 @@ pub(crate) fn label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a s
 
 /// As [`label_of`], but without what only the agent reports, which policies ignore.
 pub(crate) fn assigned_label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
-    let is_reported = if key == REGION {
-        cluster.region_reported
-    } else {
-        cluster.reported_labels.iter().any(|reported| reported == key)
+    let is_reported = match key {
+        CLUSTER_ID | TIER => false,
+        REGION => cluster.region_reported,
+        _ => cluster.reported_labels.iter().any(|reported| reported == key),
     };
     if is_reported { None } else { label_of(cluster, key) }
 }

@@ -7,14 +7,14 @@ use muster_base::calendar::Zone;
 use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
 use muster_state::selector::{REGION, TIER};
 use muster_text::{format_duration, go_duration};
-use muster_views::fleet::labels_text;
+use muster_views::fleet::{is_own_registration, labels_text};
 use prost_types::Timestamp;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
 use super::fleet_failure;
 use super::list::fetch_page;
-use super::scope::{is_own_registration, split_ids};
+use super::scope::split_ids;
 use crate::client::connect::{Invocation, Server};
 use crate::format::changes::{Settings, changes};
 use crate::output::{self, Failure};

@@ -7,10 +7,10 @@ use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_state::selector::{REGION, TIER};
+use muster_views::fleet::is_own_registration;
 use tonic::Status;
 
 use crate::console::field::Field;
-use crate::console::pages::own_registration::is_own;
 use crate::console::request_context::RequestContext;
 
 /// Further labels are only suggested while the user types.
@@ -47,7 +47,7 @@ impl KnownClusters {
         let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };
 
         for cluster in list.into_inner().clusters {
-            if !is_own(&cluster) {
+            if !is_own_registration(&cluster) {
                 known.ids.push(cluster.id.clone());
             }
             let attributes = [(REGION.to_owned(), cluster.region), (TIER.to_owned(), cluster.tier)];

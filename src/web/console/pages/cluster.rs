@@ -10,8 +10,8 @@ use muster_types::component::Component;
 use muster_views::availability::confirmed_downtime;
 use muster_views::condition::notification_text;
 use muster_views::fleet::{
-    NO_PROBES, assigned_labels, further_flags, interval_text, marked_region, probe_outcome_name,
-    reported_labels,
+    NO_PROBES, assigned_labels, further_flags, interval_text, is_own_registration, marked_region,
+    probe_outcome_name, reported_labels,
 };
 use muster_views::silences::{is_maintenance, shown_name};
 use tonic::Status;
@@ -23,7 +23,6 @@ use super::cluster_condition::{next_card, state_card};
 use super::events::EventList;
 use super::incidents::IncidentList;
 use super::management::cluster::{ManagementCard, drift};
-use super::own_registration::is_own;
 use super::section::{Cell, Row, Section, column};
 use super::status_card::{StatusCard, worst_open};
 use crate::console::command::muster;
@@ -108,7 +107,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
         is_silenced: !cluster.silences.is_empty(),
-        is_own: is_own(&cluster),
+        is_own: is_own_registration(&cluster),
         status_cards: vec![
             state_card(context, &cluster, worst),
             next_card(&cluster, worst),

@@ -9,12 +9,11 @@ use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ClusterFilter, FleetCluster, SetAttributesRequest};
 use muster_state::rpcs;
-use muster_views::fleet::{REPORTED, assigned_labels, reported_labels};
+use muster_views::fleet::{REPORTED, assigned_labels, is_own_registration, reported_labels};
 use muster_views::label;
 use tonic::Status;
 
 use super::cluster::describe;
-use super::own_registration::is_own;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
@@ -138,7 +137,7 @@ pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
 
 pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
     let cluster = present(describe(context).await?.cluster)?;
-    if is_own(&cluster) {
+    if is_own_registration(&cluster) {
         return Err(Status::failed_precondition(
             "this is the registration of Muster itself, without which it refuses its users",
         ));

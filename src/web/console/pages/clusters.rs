@@ -10,7 +10,7 @@ use muster_proto::v1::{
 };
 use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::{
-    STATES, csv_header, csv_rows, further_flags, liveness_name, state_name,
+    STATES, csv_header, csv_rows, further_flags, is_own_registration, liveness_name, state_name,
     subtract_own_registration,
 };
 use tonic::{Code, Status};
@@ -18,7 +18,6 @@ use tonic::{Code, Status};
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
 use super::cluster_condition::condition;
 use super::first_steps::FirstSteps;
-use super::own_registration::is_own;
 use super::{Choice, PAGE_SIZE, Tab, choices};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
@@ -79,7 +78,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         Err(status) => return Err(status),
     };
     subtract_own_registration(list.own_registration.as_ref(), &mut list.total, &mut list.counts);
-    list.clusters.retain(|cluster| !is_own(cluster));
+    list.clusters.retain(|cluster| !is_own_registration(cluster));
 
     let mut bars = availability_bars(context, &list.clusters).await?;
     let row = |cluster: &FleetCluster| {

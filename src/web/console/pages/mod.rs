@@ -20,7 +20,6 @@ pub(super) mod management;
 pub(super) mod notifications;
 pub(super) mod overview;
 pub(super) mod own_clusters;
-pub(super) mod own_registration;
 pub(super) mod receiver_form;
 pub(super) mod replicas;
 mod section;

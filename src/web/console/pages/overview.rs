@@ -6,7 +6,7 @@ use muster_proto::v1::{
     ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
 use muster_state::rpcs;
-use muster_views::fleet::subtract_own_registration;
+use muster_views::fleet::{is_own_registration, subtract_own_registration};
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
@@ -15,7 +15,6 @@ use super::events::{self, EventList};
 use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
-use super::own_registration::is_own;
 use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -130,7 +129,7 @@ async fn all_clusters(
         ..ListRequest::default()
     };
     let mut clusters = context.fleet().list(request).await?.into_inner().clusters;
-    clusters.retain(|cluster| !is_own(cluster));
+    clusters.retain(|cluster| !is_own_registration(cluster));
     Ok(clusters)
 }
 
