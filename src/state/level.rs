@@ -11,7 +11,7 @@ use crate::{State, rejection};
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 10;
+pub const NEWEST: u32 = 11;
 
 /// What an operator must do to get a feature that the group's level lacks.
 pub const HOW_TO_RAISE: &str =

@@ -64,10 +64,16 @@ const EIGHTH: Release = Release {
     refusal: "but this release supports only up to 8",
 };
 /// Version 0.9.0.
-pub(crate) const PREVIOUS: Release = Release {
+const NINTH: Release = Release {
     commit: "5606850f",
     feature_level: 9,
     refusal: "but this release supports only up to 9",
+};
+/// Version 0.10.0.
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "4d3a4e3c",
+    feature_level: 10,
+    refusal: "but this release supports only up to 10",
 };
 
 impl Release {
@@ -268,7 +274,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 
 mod older_releases {
     use super::{
-        EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
+        EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
         upgrade_with_upgrade_run,
     };
 
@@ -310,6 +316,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_eighth_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&EIGHTH).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_ninth_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&NINTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
