@@ -80,7 +80,7 @@ impl PachydermEnvironment {
 
 /// The order of the items does not count.
 fn digest_of_set(items: impl Iterator<Item = Vec<u8>>) -> u32 {
-    let items: BTreeSet<String> = items.map(|item| format!("{:x}", Sha256::digest(item))).collect();
+    let items: BTreeSet<String> = items.map(|item| hex::encode(Sha256::digest(item))).collect();
     digest(String::from_iter(items))
 }
 
