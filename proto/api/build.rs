@@ -1,4 +1,4 @@
-use muster_proto_generate::{PACHYDERM, Result, TYPES, builder, compile};
+use muster_proto_generate::{PACHYDERM, Result, TYPES, compile, config};
 
 /// Messages with secrets. `lib.rs` implements `Debug` for them.
 const SECRET: &[&str] = &[
@@ -15,5 +15,5 @@ const SECRET: &[&str] = &[
 ];
 
 fn main() -> Result {
-    compile(builder(SECRET), &["muster/v1"], &[PACHYDERM, TYPES].concat())
+    compile(&mut config(SECRET), &["muster/v1"], &[PACHYDERM, TYPES].concat())
 }

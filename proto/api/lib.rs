@@ -1,14 +1,6 @@
 //! Muster's own API, `muster.v1`.
 
-#[expect(
-    clippy::pedantic,
-    clippy::allow_attributes,
-    clippy::as_conversions,
-    clippy::allow_attributes_without_reason,
-    clippy::clone_on_ref_ptr,
-    unused_qualifications,
-    reason = "generated code"
-)]
+#[expect(clippy::pedantic, reason = "generated code")]
 pub mod v1 {
     pub use muster_types::v1::*;
 

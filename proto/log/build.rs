@@ -2,7 +2,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::{env, fs};
 
-use muster_proto_generate::{Result, builder, compile};
+use muster_proto_generate::{Result, compile, config};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Label;
@@ -59,12 +59,14 @@ const OPTIONAL_TIMES: &[&str] = &[
 ];
 
 fn main() -> Result {
+    let mut config = config(SECRET);
+    config.bytes(["."]);
+    config.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
     // The boxes keep each command and each heartbeat in memory small.
-    let builder = builder(SECRET).bytes(".").boxed(".muster.log.v1.IssueCode.session");
-    let builder = builder.boxed(".muster.log.v1.Command.planned_request");
-    let builder = builder.boxed(".muster.log.v1.Beat.report");
-    let builder = builder.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
-    compile(builder, &["muster/log"], &[])?;
+    config.boxed(".muster.log.v1.IssueCode.session");
+    config.boxed(".muster.log.v1.Command.planned_request");
+    config.boxed(".muster.log.v1.Beat.report");
+    compile(&mut config, &["muster/log"], &[])?;
     generate_time_fields()
 }
 

@@ -1,4 +1,4 @@
-use muster_proto_generate::{PACHYDERM, Result, builder, compile};
+use muster_proto_generate::{PACHYDERM, Result, compile, config};
 
 /// Messages with secrets. `lib.rs` implements `Debug` for them.
 const SECRET: &[&str] = &[
@@ -30,5 +30,5 @@ const SECRET: &[&str] = &[
 ];
 
 fn main() -> Result {
-    compile(builder(SECRET).include_file("all.rs"), PACHYDERM, &[])
+    compile(config(SECRET).include_file("all.rs"), PACHYDERM, &[])
 }

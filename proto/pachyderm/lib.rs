@@ -1,15 +1,7 @@
 //! Pachyderm's API (`license_v2`, `enterprise_v2`, …), with the names and numbers of Pachyderm 2.0 to
 //! 2.11.
 
-#![expect(
-    clippy::pedantic,
-    clippy::allow_attributes,
-    clippy::as_conversions,
-    clippy::allow_attributes_without_reason,
-    clippy::clone_on_ref_ptr,
-    unused_qualifications,
-    reason = "generated code"
-)]
+#![expect(clippy::pedantic, reason = "generated code")]
 
 include!(concat!(env!("OUT_DIR"), "/all.rs"));
 

@@ -10,41 +10,44 @@ use tonic_prost::ProstCodec;
 
 use crate::codec::{Encoded, decode, encode};
 
-/// Sends one message and receives one.
-pub async fn unary<T, Q, R>(
-    grpc: &mut Grpc<T>,
-    request: Request<Q>,
-    path: PathAndQuery,
-    codec: Encoded,
-) -> Result<Response<R>, Status>
-where
-    T: GrpcService<Body>,
-    T::ResponseBody: HttpBody + Send + 'static,
-    <T::ResponseBody as HttpBody>::Error: Into<StdError>,
-    Q: Message,
-    R: Message + Default,
+/// What carries the requests of a client, such as a channel.
+pub trait Transport:
+    GrpcService<Body, ResponseBody: HttpBody<Error: Into<StdError>> + Send + 'static>
 {
-    let (metadata, extensions, message) = request.into_parts();
-    let request = Request::from_parts(metadata, extensions, encode(&message));
+}
 
-    let (metadata, bytes, extensions) = grpc.unary(request, path, codec).await?.into_parts();
+impl<T> Transport for T where
+    T: GrpcService<Body, ResponseBody: HttpBody<Error: Into<StdError>> + Send + 'static>
+{
+}
+
+/// Sends one message and receives one.
+pub async fn unary<R: Message + Default>(
+    grpc: &mut Grpc<impl Transport>,
+    request: Request<impl Message>,
+    path: &'static str,
+) -> Result<Response<R>, Status> {
+    let request = request.map(|message| encode(&message));
+    let path = PathAndQuery::from_static(path);
+
+    wait_until_ready(grpc).await?;
+    let (metadata, bytes, extensions) = grpc.unary(request, path, Encoded).await?.into_parts();
     Ok(Response::from_parts(metadata, decode(&bytes)?, extensions))
 }
 
 /// Sends one message and receives a stream. The stream decodes its messages itself, so this needs a
 /// codec for their type. Only a few RPCs have streams.
-pub async fn server_streaming<T, Q, R>(
-    grpc: &mut Grpc<T>,
-    request: Request<Q>,
-    path: PathAndQuery,
-    _: Encoded,
-) -> Result<Response<Streaming<R>>, Status>
-where
-    T: GrpcService<Body>,
-    T::ResponseBody: HttpBody + Send + 'static,
-    <T::ResponseBody as HttpBody>::Error: Into<StdError>,
-    Q: Message + 'static,
-    R: Message + Default + 'static,
-{
-    grpc.server_streaming(request, path, ProstCodec::default()).await
+pub async fn server_streaming<R: Message + Default + 'static>(
+    grpc: &mut Grpc<impl Transport>,
+    request: Request<impl Message + 'static>,
+    path: &'static str,
+) -> Result<Response<Streaming<R>>, Status> {
+    wait_until_ready(grpc).await?;
+    grpc.server_streaming(request, PathAndQuery::from_static(path), ProstCodec::default()).await
+}
+
+/// Fails with the code and the text of tonic's own clients.
+async fn wait_until_ready(grpc: &mut Grpc<impl Transport>) -> Result<(), Status> {
+    let ready = grpc.ready().await;
+    ready.map_err(|error| Status::unknown(format!("Service was not ready: {}", error.into())))
 }

@@ -4,14 +4,13 @@
 //! do. Here a request is decoded where it has arrived, and a response is encoded once.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use http_body::{Body as HttpBody, Frame};
 use prost::Message;
-use prost::bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use prost::bytes::{BufMut as _, Bytes, BytesMut};
 use tonic::body::Body;
-use tonic::codegen::StdError;
 use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::{self, HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
@@ -32,64 +31,87 @@ const RESERVED: [HeaderName; 4] = [TE, CONTENT_TYPE, Status::GRPC_STATUS, Status
 /// The content type, and the log index that Muster's server adds.
 const USUAL_RESPONSE_HEADERS: usize = 2;
 
-/// What a complete body contains.
+/// Whether a server decompresses requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gzip {
+    Accepted,
+    Refused,
+}
+
+/// The message in the body of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Content<'a> {
-    Plain(&'a [u8]),
-    Compressed(&'a [u8]),
-    /// Less than one message.
-    Incomplete,
-    /// More than one message.
-    Multiple,
+pub enum Content {
+    Plain(Bytes),
+    Compressed(Bytes),
 }
 
-impl Content<'_> {
-    pub fn of(body: &[u8]) -> Content<'_> {
-        let Some(([flag, length @ ..], message)) = body.split_first_chunk::<PREFIX_BYTES>() else {
-            return Content::Incomplete;
-        };
+impl Content {
+    /// Fails unless the body has exactly one message, in an encoding that the server accepts. gRPC
+    /// specifies the code INTERNAL for a body that violates the protocol.
+    pub fn parse(headers: &HeaderMap, body: &Bytes, gzip: Gzip) -> Result<Content, Status> {
+        let names_gzip = names_gzip(headers, gzip)?;
+
+        let incomplete = || Status::internal("the request has no complete message");
+        let ([flag, length @ ..], message) =
+            body.split_first_chunk::<PREFIX_BYTES>().ok_or_else(incomplete)?;
         let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        match message.len().cmp(&length) {
-            std::cmp::Ordering::Less => Content::Incomplete,
-            std::cmp::Ordering::Greater => Content::Multiple,
-            std::cmp::Ordering::Equal if *flag == 0 => Content::Plain(message),
-            std::cmp::Ordering::Equal => Content::Compressed(message),
+        if message.len() < length {
+            check_size("request", length)?;
+            return Err(incomplete());
         }
+        if message.len() > length {
+            return Err(Status::invalid_argument("the request has more than one message"));
+        }
+
+        let message = body.slice(PREFIX_BYTES..);
+        if *flag == 0 {
+            return Ok(Content::Plain(message));
+        }
+        if !names_gzip {
+            let problem = "the request is marked as compressed, but names no grpc-encoding";
+            return Err(Status::internal(problem));
+        }
+        Ok(Content::Compressed(message))
     }
 }
 
-/// The encoded message of a request. The server's middleware has already decompressed gzip.
-pub(crate) async fn receive<B>(headers: &HeaderMap, body: B) -> Result<Bytes, Status>
-where
-    B: HttpBody<Error: Into<StdError>>,
-{
-    check_encoding(headers)?;
-
-    let mut body = pin!(body);
-    let mut content = Bytes::new();
-    while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
-        let frame = frame.map_err(|error| Status::from_error(error.into()))?;
-        if let Ok(mut data) = frame.into_data() {
-            content = append(content, data.copy_to_bytes(data.remaining()))?;
-        }
+/// For any other compression, gRPC specifies the code, and that the response names the supported
+/// encodings.
+fn names_gzip(headers: &HeaderMap, gzip: Gzip) -> Result<bool, Status> {
+    let Some(encoding) = headers.get(ENCODING) else { return Ok(false) };
+    if encoding == "identity" {
+        return Ok(false);
     }
-    only_message(content)
-}
-
-/// gRPC specifies this code, and that the response names the supported encodings.
-fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
-    let Some(encoding) = headers.get(ENCODING) else { return Ok(()) };
-    if encoding == "identity" || encoding == "gzip" {
-        return Ok(());
+    if encoding == "gzip" && gzip == Gzip::Accepted {
+        return Ok(true);
     }
 
+    let (supported, remedy) = match gzip {
+        Gzip::Accepted => ("gzip,identity", "use gzip or no compression"),
+        Gzip::Refused => ("identity", "use no compression"),
+    };
     let encoding = String::from_utf8_lossy(encoding.as_bytes());
     let mut status = Status::unimplemented(format!(
-        "the request is compressed with {encoding:?}, which is not supported: use gzip or no compression"
+        "the request is compressed with {encoding:?}, which is not supported: {remedy}"
     ));
-    let supported = MetadataValue::from_static("gzip,identity");
-    status.metadata_mut().insert("grpc-accept-encoding", supported);
+    status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static(supported));
     Err(status)
+}
+
+/// The encoded message of a request. A server that accepts gzip decompresses the request in its
+/// middleware, and removes the header that names the encoding.
+pub(crate) async fn receive(headers: &HeaderMap, mut body: Body) -> Result<Bytes, Status> {
+    let mut content = Bytes::new();
+    while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        if let Ok(data) = frame?.into_data() {
+            content = append(content, data)?;
+        }
+    }
+
+    // Without gzip, the message is always plain.
+    let (Content::Plain(message) | Content::Compressed(message)) =
+        Content::parse(headers, &content, Gzip::Refused)?;
+    Ok(message)
 }
 
 /// Copies nothing in the usual case that the body has one part.
@@ -101,20 +123,6 @@ fn append(content: Bytes, part: Bytes) -> Result<Bytes, Status> {
     let mut joined = BytesMut::from(content);
     joined.put(part);
     Ok(joined.freeze())
-}
-
-/// gRPC specifies the code INTERNAL for a body that violates the protocol.
-fn only_message(mut content: Bytes) -> Result<Bytes, Status> {
-    let problem = match Content::of(&content) {
-        Content::Plain(_) => {
-            content.advance(PREFIX_BYTES);
-            return Ok(content);
-        }
-        Content::Compressed(_) => "the request is marked as compressed, but names no grpc-encoding",
-        Content::Incomplete => "the request has no complete message",
-        Content::Multiple => "the request has more than one message",
-    };
-    Err(Status::internal(problem))
 }
 
 fn check_size(what: &str, bytes: usize) -> Result<u32, Status> {
@@ -136,13 +144,13 @@ pub(crate) fn respond(response: Response<impl Message>) -> Result<http::Response
     content.put_u8(0);
     content.put_u32(length);
     message.encode_raw(&mut content);
-    Ok(http_response(metadata, extensions, content.into()))
+    Ok(http_response(metadata, extensions, Body::new(ResponseBody::Message(content.into()))))
 }
 
-fn http_response(
+pub(crate) fn http_response(
     metadata: MetadataMap,
     extensions: Extensions,
-    content: Bytes,
+    body: Body,
 ) -> http::Response<Body> {
     let mut headers = metadata.into_headers();
     if headers.is_empty() {
@@ -153,7 +161,7 @@ fn http_response(
     }
     headers.insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
 
-    let mut response = http::Response::new(Body::new(ResponseBody::Message(content)));
+    let mut response = http::Response::new(body);
     *response.version_mut() = http::Version::HTTP_2;
     *response.headers_mut() = headers;
     *response.extensions_mut() = extensions;
@@ -205,11 +213,15 @@ mod tests {
 
     use super::*;
 
+    fn headers(encoding: Option<&'static str>) -> HeaderMap {
+        HeaderMap::from_iter(encoding.map(|it| (ENCODING, HeaderValue::from_static(it))))
+    }
+
     fn received(encoding: Option<&'static str>, parts: &[&[u8]]) -> Result<Bytes, Status> {
-        let headers = encoding.map(|it| (ENCODING, HeaderValue::from_static(it)));
-        let frames = parts.iter().map(|part| Ok::<_, Infallible>(Frame::data(*part)));
-        let body = StreamBody::new(stream::iter(frames));
-        receive(&HeaderMap::from_iter(headers), body).now_or_never().unwrap()
+        let frame = |part: &&[u8]| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(part)));
+        let frames: Vec<_> = parts.iter().map(frame).collect();
+        let body = Body::new(StreamBody::new(stream::iter(frames)));
+        receive(&headers(encoding), body).now_or_never().unwrap()
     }
 
     #[test]
@@ -219,29 +231,36 @@ mod tests {
             let (first, second) = body.split_at(at);
             assert_eq!(received(None, &[first, second]).unwrap(), [7, 8][..]);
         }
-        assert_eq!(received(Some("gzip"), &[&body]).unwrap(), [7, 8][..]);
         assert_eq!(received(Some("identity"), &[&[0; PREFIX_BYTES]]).unwrap(), [][..]);
     }
 
     #[test]
     fn a_body_without_exactly_one_plain_message_is_refused() {
-        for (body, content) in [
-            (&[][..], Content::Incomplete),
-            (&[0, 0], Content::Incomplete),
-            (&[0, 0, 0, 0, 1], Content::Incomplete),
-            (&[1, 0, 0, 0, 1, 7], Content::Compressed(&[7])),
-            (&[0, 0, 0, 0, 0, 1, 0, 0, 0, 0], Content::Multiple),
+        for (body, code) in [
+            (&[][..], Code::Internal),
+            (&[0, 0], Code::Internal),
+            (&[0, 0, 0, 0, 1], Code::Internal),
+            (&[0, 2, 0, 0, 0], Code::OutOfRange),
+            (&[1, 0, 0, 0, 1, 7], Code::Internal),
+            (&[0, 0, 0, 0, 0, 1, 0, 0, 0, 0], Code::InvalidArgument),
         ] {
-            assert_eq!(Content::of(body), content);
-            assert_eq!(received(None, &[body]).unwrap_err().code(), Code::Internal);
+            assert_eq!(received(None, &[body]).unwrap_err().code(), code, "{body:?}");
         }
     }
 
     #[test]
-    fn an_unknown_encoding_is_answered_with_the_supported_ones() {
-        let status = received(Some("zstd"), &[&[0; PREFIX_BYTES]]).unwrap_err();
-        assert_eq!(status.code(), Code::Unimplemented);
-        assert_eq!(status.metadata().get("grpc-accept-encoding").unwrap(), "gzip,identity");
+    fn an_unsupported_encoding_is_answered_with_the_supported_ones() {
+        let body = Bytes::from_static(&[1, 0, 0, 0, 1, 7]);
+        let parse = |encoding, gzip| Content::parse(&headers(Some(encoding)), &body, gzip);
+        assert_eq!(parse("gzip", Gzip::Accepted).unwrap(), Content::Compressed(vec![7].into()));
+
+        for (encoding, gzip, supported) in
+            [("zstd", Gzip::Accepted, "gzip,identity"), ("gzip", Gzip::Refused, "identity")]
+        {
+            let status = parse(encoding, gzip).unwrap_err();
+            assert_eq!(status.code(), Code::Unimplemented);
+            assert_eq!(status.metadata().get("grpc-accept-encoding").unwrap(), supported);
+        }
     }
 
     #[test]

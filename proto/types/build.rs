@@ -1,4 +1,4 @@
-use muster_proto_generate::{Result, TYPES, builder, compile};
+use muster_proto_generate::{Result, TYPES, compile, config};
 
 /// Messages with secrets. `lib.rs` implements `Debug` for them.
 const SECRET: &[&str] = &[
@@ -8,5 +8,5 @@ const SECRET: &[&str] = &[
 ];
 
 fn main() -> Result {
-    compile(builder(SECRET), TYPES, &[])
+    compile(&mut config(SECRET), TYPES, &[])
 }

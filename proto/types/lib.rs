@@ -6,15 +6,7 @@ pub mod heartbeat_metadata;
 pub mod probe_details;
 pub mod sync_report;
 
-#[expect(
-    clippy::pedantic,
-    clippy::allow_attributes,
-    clippy::as_conversions,
-    clippy::allow_attributes_without_reason,
-    clippy::clone_on_ref_ptr,
-    unused_qualifications,
-    reason = "generated code"
-)]
+#[expect(clippy::pedantic, reason = "generated code")]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/muster.v1.rs"));
 }

@@ -36,7 +36,6 @@ use enterprise_state::EnterpriseState;
 pub use health_service::serve_unready;
 pub use heartbeat::INTERVAL_MIN;
 use management::Manager;
-use muster_base::net::dial::MESSAGE_BYTES_MAX;
 use muster_base::runtime::clock::Clock;
 use muster_base::secrets::entropy;
 use muster_pachyderm::admin_v2::api_server::ApiServer as AdminServer;
@@ -222,12 +221,8 @@ impl Agent {
         let serving = server
             .add_service(health_service)
             .add_service(reflection)
-            .add_service(
-                EnterpriseServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            )
-            .add_service(
-                AdminServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            )
+            .add_service(EnterpriseServer::new(service.clone()))
+            .add_service(AdminServer::new(service.clone()))
             .add_service(VersionServer::new(service))
             .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
 

@@ -16,6 +16,7 @@ use muster_pachyderm::license_v2::{
     ListUserClustersResponse, UpdateClusterRequest, UpdateClusterResponse,
 };
 use muster_system::Timestamp;
+use tonic::codec::CompressionEncoding;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -272,6 +273,20 @@ async fn activation_survives_a_restart_and_an_outage() {
     assert_eq!(failed.code(), tonic::Code::Unavailable);
     environment.clock.0.store(1_000_000_001, Ordering::SeqCst);
     assert_eq!(state(&mut client).await, State::Expired);
+}
+
+#[tokio::test]
+async fn compressed_and_oversized_requests_are_refused() {
+    let environment = TestEnvironment::new().await;
+    let (mut client, _stop) = environment.agent(environment.options()).await;
+
+    let mut compressing = client.clone().send_compressed(CompressionEncoding::Gzip);
+    let refusal = compressing.get_state(GetStateRequest {}).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::Unimplemented);
+    assert_eq!(refusal.metadata().get("grpc-accept-encoding").unwrap(), "identity");
+
+    let large = ActivateRequest { secret: "x".repeat(21 << 20), ..environment.activate_request() };
+    assert_eq!(client.activate(large).await.unwrap_err().code(), tonic::Code::OutOfRange);
 }
 
 #[tokio::test]

@@ -18,9 +18,7 @@ use muster_proto::v1::notification_server::NotificationServer;
 use muster_proto::v1::provider_server::ProviderServer;
 use muster_proto::v1::replica_server::ReplicaServer;
 use muster_proto::v1::restore_server::RestoreServer;
-use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
-use tonic::codec::CompressionEncoding;
 
 use super::caller::RequestTimeout;
 use super::middleware::admission::RequestAdmission;
@@ -74,16 +72,6 @@ pub fn serve(
     (local, served)
 }
 
-/// Sets the message size limits and the compression for the streaming RPCs of a service.
-macro_rules! tuned {
-    ($service:expr) => {
-        $service
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-            .accept_compressed(CompressionEncoding::Gzip)
-    };
-}
-
 fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Services {
     let config = &server.config;
     let limits = ConcurrencyLimits::default();
@@ -135,24 +123,24 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
     let agent = AgentService::new(admit(&limits.agents), limits.cluster_agents.clone());
 
     let routes = Services::default()
-        .add_service(tuned!(license_v2::api_server::ApiServer::new(license)))
-        .add_service(tuned!(enterprise_v2::api_server::ApiServer::new(enterprise)))
-        .add_service(tuned!(admin_v2::api_server::ApiServer::new(admin)))
-        .add_service(tuned!(auth_v2::api_server::ApiServer::new(auth)))
-        .add_service(tuned!(identity_v2::api_server::ApiServer::new(identity)))
-        .add_service(tuned!(versionpb_v2::api_server::ApiServer::new(version)))
-        .add_service(tuned!(ReplicaServer::new(replica)))
-        .add_service(tuned!(MembershipServer::new(membership)))
-        .add_service(tuned!(RestoreServer::new(restore)))
-        .add_service(tuned!(ProviderServer::new(provider)))
-        .add_service(tuned!(AuditServer::new(audit)))
-        .add_service(tuned!(BackupServer::new(BackupService { server, admission: operators() })))
-        .add_service(tuned!(ConsoleServer::new(ConsoleService { server, admission: requests() })))
-        .add_service(tuned!(ManagementServer::new(management)))
-        .add_service(tuned!(AgentServer::new(agent)))
-        .add_service(tuned!(IncidentServer::new(incident)))
-        .add_service(tuned!(NotificationServer::new(notification)))
-        .add_service(tuned!(FleetServer::new(fleet)));
+        .add_service(license_v2::api_server::ApiServer::new(license))
+        .add_service(enterprise_v2::api_server::ApiServer::new(enterprise))
+        .add_service(admin_v2::api_server::ApiServer::new(admin))
+        .add_service(auth_v2::api_server::ApiServer::new(auth))
+        .add_service(identity_v2::api_server::ApiServer::new(identity))
+        .add_service(versionpb_v2::api_server::ApiServer::new(version))
+        .add_service(ReplicaServer::new(replica))
+        .add_service(MembershipServer::new(membership))
+        .add_service(RestoreServer::new(restore))
+        .add_service(ProviderServer::new(provider))
+        .add_service(AuditServer::new(audit))
+        .add_service(BackupServer::new(BackupService { server, admission: operators() }))
+        .add_service(ConsoleServer::new(ConsoleService { server, admission: requests() }))
+        .add_service(ManagementServer::new(management))
+        .add_service(AgentServer::new(agent))
+        .add_service(IncidentServer::new(incident))
+        .add_service(NotificationServer::new(notification))
+        .add_service(FleetServer::new(fleet));
     with_reflection(routes)
 }
 

@@ -7,13 +7,12 @@ use muster_base::net::metadata::TOKEN;
 use muster_base::secrets::entropy;
 use muster_pachyderm::auth_v2::GetOidcLoginRequest;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto_support::{Encoded, client};
+use muster_proto_support::client;
 use muster_types::component::Component;
 use muster_types::probe_details::TOKEN_REJECTED;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -105,8 +104,7 @@ impl PachdSession {
     ) -> Result<R, Status> {
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let path = PathAndQuery::from_static(path);
-        let response = client::unary(&mut grpc, self.request(message), path, Encoded).await?;
+        let response = client::unary(&mut grpc, self.request(message), path).await?;
         Ok(response.into_inner())
     }
 

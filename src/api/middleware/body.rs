@@ -12,7 +12,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
 use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::retry;
-use muster_proto_support::single_message::{Content, ENCODING, PREFIX_BYTES};
+use muster_proto_support::single_message::{Content, ENCODING, Gzip, PREFIX_BYTES};
 use muster_state::limits::REQUEST_BYTES_MAX;
 use muster_state::rpcs::Rpc;
 use tokio::time::timeout;
@@ -37,7 +37,7 @@ impl Bodies {
         Bodies { server, bytes_in_use: AtomicUsize::new(0) }
     }
 
-    /// Replaces the body with its checked content. It must be complete within the request timeout.
+    /// Replaces the body with its checked and decompressed content. It must be complete within the request timeout.
     pub(crate) async fn receive(
         &self,
         rpc: &Rpc,
@@ -51,6 +51,7 @@ impl Bodies {
             .await
             .map_err(|_| Status::deadline_exceeded(late))??;
         *request.body_mut() = Body::new(Full::new(content));
+        request.headers_mut().remove(ENCODING);
         Ok(())
     }
 }
@@ -67,10 +68,6 @@ impl RequestInfo<'_> {
     async fn size_limit(&self) -> Result<usize, Status> {
         // The future is boxed, because it is large and rarely needed.
         Box::pin(limit_for_caller(self.server, self.rpc, self.headers)).await
-    }
-
-    fn is_gzip(&self) -> bool {
-        self.headers.get(ENCODING).is_some_and(|encoding| encoding == "gzip")
     }
 
     /// Checks the fields of a complete, uncompressed body.
@@ -104,17 +101,10 @@ async fn receive(
     }
 
     let content = content.freeze();
-    let content = match Content::of(&content) {
+    let content = match Content::parse(sender.headers, &content, Gzip::Accepted)? {
         Content::Plain(_) => content,
-        Content::Compressed(compressed) if sender.is_gzip() => {
-            // Boxed, because it is large and rare.
-            Box::pin(decompress(compressed, &sender, limit)).await?
-        }
-        // The decoder reports the error.
-        Content::Compressed(_) | Content::Incomplete => return Ok(content),
-        Content::Multiple => {
-            return Err(Status::invalid_argument("the request has more than one message"));
-        }
+        // Boxed, because it is large and rare.
+        Content::Compressed(message) => Box::pin(decompress(&message, &sender, limit)).await?,
     };
     sender.check_fields(&content)?;
     Ok(content)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
-use tonic::server::{NamedService, UnaryService};
+use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
@@ -304,24 +304,16 @@ impl Call {
         Q: Message + Default + 'static,
         R: Message + 'static,
     {
-        let method = Method(self.state, handler);
-        let request = self.request;
-        Box::pin(async { Ok(server::unary(method, request).await) })
+        let Call { state, request } = self;
+        let method = move |request: Request<Q>| {
+            let (metadata, _, message) = request.into_parts();
+            let token = metadata.get(TOKEN).and_then(|it| it.to_str().ok()).unwrap_or_default();
+            ready(handler(&mut state.lock(), token, message).map(Response::new))
+        };
+        Box::pin(async { Ok(server::unary(request, method).await) })
     }
 }
 
-struct Method<Q, R>(Arc<Mutex<State>>, Handler<Q, R>);
-
-impl<Q, R> UnaryService<Q> for Method<Q, R> {
-    type Response = R;
-    type Future = Ready<Result<Response<R>, Status>>;
-
-    fn call(&mut self, request: Request<Q>) -> Self::Future {
-        let (metadata, _, message) = request.into_parts();
-        let token = metadata.get(TOKEN).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        ready(self.1(&mut self.0.lock(), token, message).map(Response::new))
-    }
-}
 
 /// One of four gRPC services.
 #[derive(Clone)]

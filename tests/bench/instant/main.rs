@@ -21,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Request, Response};
-use tower::service_fn;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -60,11 +59,11 @@ async fn respond(
     // The benchmark first registers its clusters.
     if request.uri().path() != rpcs::LICENSE_HEARTBEAT.path {
         let accept = |_: Request<()>| ready(Ok(Response::new(())));
-        return Ok(unary(service_fn(accept), request).await);
+        return Ok(unary(request, accept).await);
     }
 
     let answer = |_: Request<HeartbeatRequest>| {
         ready(Ok(Response::new(HeartbeatResponse { license: Some(license.clone()) })))
     };
-    Ok(unary(service_fn(answer), request).await)
+    Ok(unary(request, answer).await)
 }
