@@ -1,5 +1,5 @@
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use muster_proto_generate::{Result, compile, config};
@@ -67,14 +67,36 @@ fn main() -> Result {
     config.boxed(".muster.log.v1.Command.planned_request");
     config.boxed(".muster.log.v1.Beat.report");
     compile(&mut config, &["muster/log"], &[])?;
-    generate_time_fields()
+
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo has not set OUT_DIR")?);
+    let set = FileDescriptorSet::decode(fs::read(out.join("descriptors.bin"))?.as_slice())?;
+    generate_names(&set, &out)?;
+    generate_time_fields(&set, &out)
+}
+
+/// Writes the macros `with_command_names!` and `with_reply_names!`, which pass the names of all
+/// messages in `Command` and `Reply` to another macro.
+fn generate_names(set: &FileDescriptorSet, out: &Path) -> Result {
+    let mut code = String::new();
+    for envelope in set.file.iter().flat_map(|file| &file.message_type) {
+        let macro_name = match envelope.name() {
+            "Command" => "with_command_names",
+            "Reply" => "with_reply_names",
+            _ => continue,
+        };
+        let kinds = envelope.field.iter().filter(|field| field.oneof_index.is_some());
+        let names = kinds.filter_map(|field| field.type_name().rsplit('.').next());
+        let names: Vec<&str> = names.filter(|name| *name != "Rejection").collect();
+
+        writeln!(code, "#[macro_export] macro_rules! {macro_name} {{")?;
+        writeln!(code, "    ($callback:ident) => {{ $callback!({}); }};", names.join(", "))?;
+        writeln!(code, "}}")?;
+    }
+    Ok(fs::write(out.join("names.rs"), code)?)
 }
 
 /// Writes a call of the macro in `time_fields.rs` for each single field whose name ends with `_us`.
-fn generate_time_fields() -> Result {
-    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo has not set OUT_DIR")?);
-    let set = FileDescriptorSet::decode(fs::read(out.join("descriptors.bin"))?.as_slice())?;
-
+fn generate_time_fields(set: &FileDescriptorSet, out: &Path) -> Result {
     let mut code = String::new();
     for message in set.file.iter().flat_map(|file| &file.message_type) {
         for field in message.field.iter().filter(|field| field.label() != Label::Repeated) {

@@ -2,8 +2,13 @@
 
 #![expect(clippy::pedantic, reason = "generated code")]
 
+include!(concat!(env!("OUT_DIR"), "/names.rs"));
+
+mod commands;
 pub mod time;
 mod time_fields;
+
+pub use self::commands::CommandReply;
 
 include!(concat!(env!("OUT_DIR"), "/muster.log.v1.rs"));
 

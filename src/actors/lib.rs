@@ -9,23 +9,22 @@
 //! The rules are in `state`, so that all replicas decide alike. An actor does what a pure function
 //! cannot do: it generates secrets, verifies signatures, talks to other servers and runs timers.
 
-/// Lets an actor accept these commands as messages, which it proposes unchanged.
+/// Lets an actor accept the commands that it owns as messages, which it proposes unchanged.
 macro_rules! accept_commands {
-    ($actor:ty: $($command:ident),+ $(,)?) => {$(
+    ($actor:ty, $owner:ty) => {
         const _: () = {
-            use muster_log::$command;
+            use muster_state::command::ReplicatedCommand;
             use $crate::context::mailbox::{Reply, Request};
-            type R = <$command as muster_replica::Command>::Reply;
 
-            impl actix::Handler<Request<$command, R>> for $actor {
-                type Result = Reply<R>;
+            impl<C: ReplicatedCommand<Owner = $owner>> actix::Handler<Request<C, C::Reply>> for $actor {
+                type Result = Reply<C::Reply>;
 
-                fn handle(&mut self, request: Request<$command, R>, _: &mut Self::Context) -> Reply<R> {
+                fn handle(&mut self, request: Request<C, C::Reply>, _: &mut Self::Context) -> Self::Result {
                     Box::pin(self.server.proposer().execute(request.call, request.message))
                 }
             }
         };
-    )+};
+    };
 }
 
 pub mod audit;

@@ -1,12 +1,12 @@
 //! The management actor owns enrollments, access policies, rotations and the reports of agents.
 //!
-//! Messages: the `SyncRecord` or the [`Renewal`] of an agent, and the commands that enroll a cluster, change enrollment
+//! Messages: the [`Report`] or the [`Renewal`] of an agent, and the commands that enroll a cluster, change enrollment
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
 //! writing of renewals; on the leader, the end of policies.
 //!
-//! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
+//! After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
 //! the renewal of an unchanged report, so the renewals of a whole second join one batch.
 
@@ -45,9 +45,10 @@ pub struct ManagementActor {
     is_writing: bool,
 }
 
-accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
-    SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets,
-    RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess);
+accept_commands!(ManagementActor, muster_state::owner::Management);
+
+/// Stores the report of an agent.
+pub struct Report(pub SyncRecord);
 
 /// Renews an unchanged report without a reply. If it is lost, the agent's next call repeats it.
 #[derive(Message)]
@@ -140,12 +141,12 @@ impl ReplicaActor for ManagementActor {
     }
 }
 
-impl Handler<Request<SyncRecord>> for ManagementActor {
+impl Handler<Request<Report>> for ManagementActor {
     type Result = Reply;
 
-    fn handle(&mut self, request: Request<SyncRecord>, context: &mut Self::Context) -> Reply {
+    fn handle(&mut self, request: Request<Report>, context: &mut Self::Context) -> Reply {
         let (sender, receiver) = oneshot::channel();
-        self.waiting.push_back((request.message, Some(sender)));
+        self.waiting.push_back((request.message.0, Some(sender)));
         self.write(context);
         Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
     }

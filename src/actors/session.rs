@@ -19,9 +19,10 @@ use muster_log::{
     ActivateAuth, DeleteExpiredLogins, DeleteExpiredTokens, ForgetRevokedTokens, Internal,
     IssueRobotToken, RevokeTokensOf, RotateRootToken, TokensRemoved, command, reply,
 };
-use muster_replica::{Call, CallError, Command};
+use muster_replica::{Call, CallError};
 use muster_state::LogTime;
 use muster_state::auth::AuthState;
+use muster_state::command::ReplicatedCommand;
 use muster_state::level::Feature;
 use muster_state::secret::{Digest, token_digest};
 
@@ -71,9 +72,7 @@ pub struct RevokePrincipal(pub String);
 /// Deletes all expired tokens now.
 pub struct DeleteExpired;
 
-accept_commands!(SessionActor: DeactivateAuth, ConfigureAuth, StartLogin, FinishLogin, IssueUserToken,
-    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers, LockUser, UnlockUser,
-    ReleaseFromLock, ForgetAccounts);
+accept_commands!(SessionActor, muster_state::owner::Session);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -211,7 +210,7 @@ impl Handler<RunSweeps> for SessionActor {
 
 impl SessionActor {
     /// Stores the digest of the given token, or of a new one if it is empty, and returns the token.
-    fn issue<C: Command + 'static>(
+    fn issue<C: ReplicatedCommand>(
         &self,
         call: Call,
         given_token: String,
@@ -228,7 +227,7 @@ impl SessionActor {
 async fn remove_all(
     server: &ServerContext,
     call: Call,
-    command: impl Command<Reply = TokensRemoved> + Clone,
+    command: impl ReplicatedCommand<Reply = TokensRemoved> + Clone,
 ) -> Result<TokensRemoved, CallError> {
     let mut total = server.proposer().execute(call.clone(), command.clone()).await?;
     while total.more {

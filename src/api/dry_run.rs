@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use muster_log::Caller;
 use muster_proto::v1::{Effect, EffectKind, Effects};
-use muster_replica::{Call, CallError, Command};
+use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
+use muster_state::command::ReplicatedCommand;
 use muster_state::{LogTime, State, rpcs};
 use tonic::Status;
 
@@ -53,8 +54,8 @@ impl RequestAdmission {
 }
 
 impl DryRun<'_> {
-    pub(crate) fn execute(&mut self, command: impl Command) -> Result<(), Status> {
-        Ok(self.after.rehearse(&self.caller, command.into_kind()).map_err(CallError::Rejected)?)
+    pub(crate) fn execute(&mut self, command: impl ReplicatedCommand) -> Result<(), Status> {
+        Ok(self.after.rehearse(&self.caller, command.into()).map_err(CallError::Rejected)?)
     }
 
     /// The caller's name, as the author of a silence.

@@ -3,7 +3,6 @@
 pub mod audit;
 mod call;
 mod code_cipher;
-mod commands;
 pub mod health;
 pub mod heartbeats;
 mod machine;
@@ -41,7 +40,6 @@ use tokio::time::Instant;
 
 pub use self::call::{Call, CallError, NotDone, ReadConsistency};
 pub use self::code_cipher::ActivationCodeCipher;
-pub use self::commands::Command;
 use self::health::{HealthProblem, HealthResults, StateDigest};
 pub use self::machine::Machine;
 pub use self::origin::{ApiRequest, CallOrigin};

@@ -3,7 +3,7 @@
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
-use muster_log::{Done, Rejection, reply};
+use muster_log::{CommandReply, Rejection, reply};
 
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
@@ -12,11 +12,13 @@ use crate::level::Feature;
 use crate::texts::sanitized;
 use crate::{State, limits};
 
-pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});
-
 /// A command of the log. Its rules must give the same result on every replica: see `level` before
 /// changing them.
-pub(super) trait ReplicatedCommand {
+pub trait ReplicatedCommand: Into<Kind> + Send + 'static {
+    /// The actor that proposes it: one of the types in [`crate::owner`].
+    type Owner;
+    type Reply: CommandReply;
+
     /// Who may send it. RPCs that send it have the same rule.
     const ACCESS: AccessRule;
     /// Whether it can permanently grow the state. When the disk fills up, these commands are
@@ -60,7 +62,7 @@ pub(super) trait ReplicatedCommand {
     }
 
     /// Executes the command: first the checks, a blank line, then the changes, which cannot fail.
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection>;
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<Self::Reply, Rejection>;
 
     /// Whether an execution changed anything except heartbeat times.
     fn has_effect(&self, _before: &State, _after: &State) -> bool {
@@ -139,10 +141,10 @@ fn can_grow_state<C: ReplicatedCommand>(_: &C) -> bool {
     C::GROWS_STATE
 }
 
-/// Defines the functions that take any command. Their matches are exhaustive: a new command does
-/// not compile until it is in this list.
+/// Defines the functions that take any command. A command in `command.proto` does not compile until
+/// it implements [`ReplicatedCommand`].
 macro_rules! commands {
-    ($($name:ident),* $(,)?) => {
+    ($($name:ident),*) => {
         pub fn access_rule(kind: &Kind) -> AccessRule {
             match kind { $(Kind::$name(it) => it.access(),)* }
         }
@@ -163,7 +165,7 @@ macro_rules! commands {
             state: &mut State,
             caller: &Principal,
         ) -> Result<reply::Kind, Rejection> {
-            match kind { $(Kind::$name(it) => it.execute(state, caller),)* }
+            match kind { $(Kind::$name(it) => it.execute(state, caller).map(CommandReply::into_kind),)* }
         }
 
         pub(super) fn audited_command(
@@ -185,111 +187,4 @@ macro_rules! commands {
     };
 }
 
-commands![
-    ActivateLicense,
-    RemoveLicenseAndClusters,
-    AddCluster,
-    UpdateCluster,
-    DeleteCluster,
-    RecordHeartbeats,
-    ActivateEnterprise,
-    HeartbeatEnterprise,
-    JoinLicenseServer,
-    TakeLicenseServerAnswer,
-    DeactivateEnterprise,
-    BootstrapEnterprise,
-    ConfigureServer,
-    ConfirmRestore,
-    ActivateAuth,
-    DeactivateAuth,
-    ConfigureAuth,
-    IssueRobotToken,
-    IssueUserToken,
-    RevokeToken,
-    RevokeTokensOf,
-    DeleteExpiredTokens,
-    ForgetRevokedTokens,
-    RestoreToken,
-    RotateRootToken,
-    ModifyRoleBinding,
-    CreateRoleBinding,
-    SetGroups,
-    ModifyMembers,
-    StartLogin,
-    FinishLogin,
-    DeleteExpiredLogins,
-    RecordCalls,
-    ConfigureAudit,
-    ConfigureIdentity,
-    CreateConnector,
-    UpdateConnector,
-    DeleteConnector,
-    CreateClient,
-    UpdateClient,
-    DeleteClient,
-    DeleteIdentity,
-    BootstrapIdentity,
-    PublishSigningKey,
-    TurnSigningKeys,
-    IssueCode,
-    RedeemCode,
-    RefreshGrant,
-    EndGrant,
-    ForgetGrants,
-    AcceptAssertion,
-    EndSessions,
-    EnrollTotp,
-    RecordTotpAttempt,
-    ResetTotp,
-    ReencryptTotp,
-    CountWrongPassword,
-    UnlockPassword,
-    StartDeviceLogin,
-    DenyDeviceLogin,
-    LeaseRefresh,
-    RecordRefusal,
-    StartConsoleSession,
-    EndConsoleSession,
-    EvaluateFleet,
-    ConfigureMonitoring,
-    SetClusterAttributes,
-    DeclareOutage,
-    StartMaintenance,
-    EndMaintenance,
-    ChangeSilences,
-    RecordServerEvent,
-    AcknowledgeIncidents,
-    RecordProblems,
-    CompareStates,
-    GrantRestartLease,
-    SetReceiver,
-    RemoveReceiver,
-    RetryDeliveries,
-    RecordDeliveries,
-    ReencryptReceiver,
-    EnrollCluster,
-    CreateEnrollmentToken,
-    RevokeEnrollmentToken,
-    SetAccessPolicy,
-    RemoveAccessPolicy,
-    ConfirmPolicies,
-    RecordRollback,
-    AnnounceCa,
-    SubmitAccess,
-    RefreshAccess,
-    AddReportedUsers,
-    SignOutUsers,
-    ReviewDirectory,
-    EndPolicies,
-    LockUser,
-    UnlockUser,
-    ReleaseFromLock,
-    ForgetAccounts,
-    RecordSyncs,
-    RequestRotation,
-    SubmitSecrets,
-    RecordFindings,
-    RemoveAccess,
-    DecideRemovals,
-    ChangeScimResource,
-];
+muster_log::with_command_names!(commands);

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{CompareStates, Rejection, reply};
+use muster_log::{CompareStates, Rejection};
 
-use crate::State;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::{State, owner};
 
 /// The replica takes the copy within this time. While it exists, changed rows need memory twice.
 const COPY_LIFETIME: Duration = Duration::from_secs(10);
 
 impl ReplicatedCommand for CompareStates {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -22,11 +25,11 @@ impl ReplicatedCommand for CompareStates {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::ReplicaProblems)?;
 
         state.to_compare = Some(Arc::new(State { to_compare: None, ..state.clone() }));
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@
 //! The state consists of *subjects*. Each may use only those that precede it here:
 //!
 //! ```text
-//! rejection limits secret level texts names versions selector access rpcs
+//! rejection limits secret level owner texts names versions selector access rpcs
 //! license enterprise quarantine auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
@@ -43,6 +43,7 @@ pub mod management;
 pub mod monitoring;
 mod names;
 pub mod notifications;
+pub mod owner;
 mod parts;
 pub mod people;
 mod provider;

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use muster_log::{GrantRestartLease, Rejection, RejectionKind, RestartLease, reply};
+use muster_log::{GrantRestartLease, Rejection, RejectionKind, RestartLease};
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl State {
     /// The last lease that was granted, which may be over.
@@ -23,6 +23,9 @@ impl State {
 }
 
 impl ReplicatedCommand for GrantRestartLease {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -30,7 +33,7 @@ impl ReplicatedCommand for GrantRestartLease {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::RestartLease)?;
         let lease = self.lease.clone().unwrap_or_default();
         limits::check_text("holder", &lease.holder, limits::TEXT_BYTES_MAX)?;
@@ -45,6 +48,6 @@ impl ReplicatedCommand for GrantRestartLease {
 
         let granted = state.time;
         state.restart_lease = Some(Arc::new(lease.with_granted(granted)));
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use muster_log::{AuditRecord, ConfirmRestore, Rejection, RestoreCause, reply};
+use muster_log::{AuditRecord, ConfirmRestore, Rejection, RestoreCause};
 use muster_pachyderm::auth_v2::Permission;
 
-use crate::State;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::time::LogTime;
+use crate::{State, owner};
 
 /// Added to the log index, so that no client of the previous group sees a smaller index than
 /// before, even if that group was ahead of the snapshot. A year at 1,000 entries per second.
@@ -77,6 +77,9 @@ fn is_change_of_data(record: &AuditRecord) -> bool {
 
 /// Ends the quarantine: from now on, heartbeats with an unknown ID or secret are rejected.
 impl ReplicatedCommand for ConfirmRestore {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);
     const GROWS_STATE: bool = false;
 
@@ -84,11 +87,11 @@ impl ReplicatedCommand for ConfirmRestore {
         Some("restore".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         if state.quarantine.active.take().is_some() {
             state.agent_handler().repeat_locks();
         }
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, _: &State) -> bool {

@@ -1,9 +1,9 @@
-use muster_log::{ConfigureServer, Rejection, RejectionKind, ServerConfigured, reply};
+use muster_log::{ConfigureServer, Rejection, RejectionKind, ServerConfigured};
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// The group's public identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +16,9 @@ pub struct ServerInfo {
 
 /// Stores the cluster ID once. A deployment ID that is not empty replaces the stored one.
 impl ReplicatedCommand for ConfigureServer {
+    type Owner = owner::License;
+    type Reply = ServerConfigured;
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -24,7 +27,7 @@ impl ReplicatedCommand for ConfigureServer {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<ServerConfigured, Rejection> {
         let server = &mut state.server;
         limits::check_text("cluster_id", &self.cluster_id, limits::TEXT_BYTES_MAX)?;
         limits::check_text("deployment_id", &self.deployment_id, limits::TEXT_BYTES_MAX)?;
@@ -38,9 +41,9 @@ impl ReplicatedCommand for ConfigureServer {
         if !self.deployment_id.is_empty() {
             server.deployment_id.clone_from(&self.deployment_id);
         }
-        Ok(reply::Kind::ServerConfigured(ServerConfigured {
+        Ok(ServerConfigured {
             cluster_id: server.cluster_id.clone(),
             deployment_id: server.deployment_id.clone(),
-        }))
+        })
     }
 }

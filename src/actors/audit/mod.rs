@@ -46,7 +46,7 @@ pub struct AuditActor {
     is_writing: bool,
 }
 
-accept_commands!(AuditActor: RecordCalls, ConfigureAudit);
+accept_commands!(AuditActor, muster_state::owner::Audit);
 
 /// Starts a write before the next tick, because a response waits for its record.
 #[derive(Message)]

@@ -125,7 +125,7 @@ impl ServerContext {
     }
 }
 
-accept_commands!(DirectoryActor: ChangeScimResource, DecideRemovals, RecordFindings);
+accept_commands!(DirectoryActor, muster_state::owner::Directory);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

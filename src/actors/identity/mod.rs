@@ -60,11 +60,7 @@ pub struct ReplaceSigningKeys;
 /// not the leader, or if other commands are appended continuously until the deadline.
 pub struct ReencryptSecrets;
 
-accept_commands!(IdentityActor: ConfigureIdentity, BootstrapIdentity, DeleteIdentity, CreateConnector,
-    UpdateConnector, DeleteConnector, CreateClient, UpdateClient, DeleteClient, IssueCode, RedeemCode,
-    RefreshGrant, EndGrant, AcceptAssertion, EndSessions, CountWrongPassword, UnlockPassword,
-    StartDeviceLogin, DenyDeviceLogin, StartConsoleSession, EndConsoleSession, LeaseRefresh,
-    RecordRefusal, EnrollTotp, RecordTotpAttempt, ResetTotp);
+accept_commands!(IdentityActor, muster_state::owner::Identity);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

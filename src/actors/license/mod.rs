@@ -63,8 +63,7 @@ pub struct Bootstrap {
     pub cluster: ClusterRegistration,
 }
 
-accept_commands!(LicenseActor: DeleteCluster, RemoveLicenseAndClusters, DeactivateEnterprise,
-    ConfigureServer, ConfirmRestore);
+accept_commands!(LicenseActor, muster_state::owner::License);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

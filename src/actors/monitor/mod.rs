@@ -22,8 +22,9 @@ use muster_base::runtime::supervisor;
 use muster_log::{ConfigureMonitoring, EvaluateFleet, Internal};
 use muster_monitoring::recurrence::next_occurrences;
 use muster_monitoring::schedule::EvaluationSchedule;
-use muster_replica::{CallError, Command};
+use muster_replica::CallError;
 use muster_state::State;
+use muster_state::command::ReplicatedCommand;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
@@ -58,7 +59,7 @@ struct Leadership {
     availability_reported_at: Option<Instant>,
 }
 
-accept_commands!(MonitorActor: SetClusterAttributes, ChangeSilences, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents, GrantRestartLease);
+accept_commands!(MonitorActor, muster_state::owner::Monitor);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -186,7 +187,7 @@ fn has_anything_to_monitor(state: &State) -> bool {
 }
 
 /// Returns whether the command is known to be applied.
-async fn propose(server: &ServerContext, command: impl Command<Reply = ()>) -> bool {
+async fn propose(server: &ServerContext, command: impl ReplicatedCommand<Reply = ()>) -> bool {
     match server.proposer().execute(own_call(Internal::LicenseServer), command).await {
         Ok(()) => true,
         Err(CallError::NotDone(_) | CallError::MayBeDone) => false,

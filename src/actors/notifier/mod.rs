@@ -49,7 +49,7 @@ pub struct NotifierActor {
     quorum: QuorumWatch,
 }
 
-accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
+accept_commands!(NotifierActor, muster_state::owner::Notifier);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -40,14 +40,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Handler;
 use muster_identity::issuer::Issuer;
 use muster_identity::keys;
 use muster_identity::keys::TokenSigner;
 use muster_log::Internal;
-use muster_replica::{Call, CallError, CallOrigin, Command, RETRY_DELAY};
+use muster_replica::{Call, CallError, CallOrigin, RETRY_DELAY};
+use muster_state::command::ReplicatedCommand;
 use muster_state::identity::keys::KeyUse;
 use muster_state::level::Feature;
+use muster_state::owner;
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -63,8 +64,6 @@ pub use self::tokens::{TokenError, TokenRequest, TokenResponse};
 pub use self::totp::{CodeRefusal, CodeRequest, NextStep};
 use muster_actors::context::ServerContext;
 use muster_actors::context::connector_cache::ConnectorCache;
-use muster_actors::context::mailbox::Request;
-use muster_actors::identity::IdentityActor;
 
 /// For the linearizable read of [`Provider::try_current`].
 const TRY_CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -171,8 +170,7 @@ impl Provider {
         deadline: Instant,
     ) -> Result<C::Reply, CallError>
     where
-        C: Command<Reply: Send> + Clone + Send + 'static,
-        IdentityActor: Handler<Request<C, C::Reply>>,
+        C: ReplicatedCommand<Owner = owner::Identity> + Clone,
     {
         let ServerContext { replica, identity, .. } = self.0.server;
         let call = |attempt| Call {

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Handler;
 use muster_base::secrets::entropy;
 use muster_identity::device_client::DEVICE_CODE_GRANT;
 use muster_identity::keys::{TokenKind, TokenSigner};
 use muster_identity::{keys, pkce, secrets};
 use muster_log::{EndGrant, Grant, Granted, OidcClient, RedeemCode};
 use muster_replica::RETRY_DELAY;
-use muster_replica::{CallError, CallOrigin, Command};
+use muster_replica::{CallError, CallOrigin};
+use muster_state::command::ReplicatedCommand;
 use muster_state::identity::clients::is_public;
 use muster_state::identity::connectors::is_for_jobs;
 use muster_state::identity::keys::KeyUse;
 use muster_state::limits;
+use muster_state::owner;
 use muster_state::secret::token_digest;
 use muster_text::go_duration;
 use serde::Serialize;
@@ -25,8 +26,6 @@ use super::claims::{AccessTokenClaims, Audience, IdTokenClaims, UserClaims, toke
 use super::scopes::Scopes;
 use super::transaction::{decode_refresh_token, encode_refresh_token};
 use super::{Provider, ProviderView, client_auth};
-use muster_actors::context::mailbox::Request;
-use muster_actors::identity::IdentityActor;
 use muster_identity::subject::subject;
 
 /// Default lifetime of the refresh tokens of one login, including rotated ones.
@@ -304,8 +303,7 @@ impl Provider {
         code: Option<&str>,
     ) -> Result<TokenResponse, TokenError>
     where
-        C: Command<Reply = Option<Granted>> + Clone + Send + 'static,
-        IdentityActor: Handler<Request<C, C::Reply>>,
+        C: ReplicatedCommand<Owner = owner::Identity, Reply = Option<Granted>> + Clone,
     {
         let mut for_applications =
             self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;

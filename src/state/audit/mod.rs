@@ -24,8 +24,7 @@ use std::time::Duration;
 use imbl::{OrdMap, Vector};
 use muster_log::caller::Who;
 use muster_log::{
-    AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
-    ServedCall, reply,
+    AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind, ServedCall,
 };
 
 use self::aggregation::AggregationWindow;
@@ -37,12 +36,12 @@ use self::reserve::{Reserve, is_change};
 use crate::access::AccessRule;
 use crate::auth::AuthState;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::earlier_levels::audit::policy_of_call_at_level_6;
 use crate::level::{AppliedEntry, Feature};
 use crate::secret::Digest;
 use crate::time::LogTime;
-use crate::{State, limits, rejection, texts};
+use crate::{State, limits, owner, rejection, texts};
 
 /// Principal of a caller without a known token.
 pub const ANONYMOUS: &str = "anonymous";
@@ -367,6 +366,9 @@ pub fn sanitized(call: &ServedCall) -> ServedCall {
 /// Records calls that have no log entry of their own. Repeated reads, and repeated successful calls
 /// of unauthenticated callers, are aggregated.
 impl ReplicatedCommand for RecordCalls {
+    type Owner = owner::Audit;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -374,7 +376,7 @@ impl ReplicatedCommand for RecordCalls {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let at = state.entry();
         let State { audit, auth, .. } = state;
         if self.calls.len() > limits::AUDIT_CALLS_MAX {
@@ -405,7 +407,7 @@ impl ReplicatedCommand for RecordCalls {
                 audit.aggregate(at, event);
             }
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -424,6 +426,9 @@ fn policy_of_call(at: AppliedEntry, call: &AuditRecord) -> RecordPolicy {
 
 /// Replaces the retention; the next records delete what is beyond it.
 impl ReplicatedCommand for ConfigureAudit {
+    type Owner = owner::Audit;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -435,7 +440,7 @@ impl ReplicatedCommand for ConfigureAudit {
         before.audit.retention() != after.audit.retention()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let default = Retention::default();
         // Zero in the command selects the default.
         let or_default = |given: u64, default: u64| if given == 0 { default } else { given };
@@ -443,6 +448,6 @@ impl ReplicatedCommand for ConfigureAudit {
             records: or_default(self.records, default.records).min(limits::AUDIT_RECORDS_MAX),
             seconds: or_default(self.seconds, default.seconds),
         };
-        Ok(DONE)
+        Ok(())
     }
 }

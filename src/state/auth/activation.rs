@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::{
-    ActivateAuth, ConfigureAuth, DeactivateAuth, LicenseState, OidcConfig, Rejection,
-    RejectionKind, reply,
+    ActivateAuth, ConfigureAuth, DeactivateAuth, LicenseState, OidcConfig, Rejection, RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -14,14 +13,17 @@ use super::principal::Principal;
 use super::unused_root_token::UnusedRoot;
 use super::{AuthState, principal, roles};
 use crate::access::AccessRule;
-use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::command::{ReplicatedCommand, without_credentials};
 use crate::level::Feature;
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::{LogTime, State, limits, owner, rejection, secret};
 
 /// An activation can be repeated until its generated root token is used. The command checks whether
 /// auth is on before it checks the license, so that a server with an expired license can start
 /// and all callers get the same response.
 impl ReplicatedCommand for ActivateAuth {
+    type Owner = owner::Session;
+    type Reply = ();
+
     /// There are no tokens before auth is on.
     const ACCESS: AccessRule = AccessRule::Open;
     const NEEDS_ROLE: bool = false;
@@ -30,7 +32,7 @@ impl ReplicatedCommand for ActivateAuth {
         Some("auth".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let is_repeatable = state.has(Feature::RepeatedActivations);
         let enterprise_state = state.enterprise.state(state.time);
         let entry = state.entry();
@@ -38,7 +40,7 @@ impl ReplicatedCommand for ActivateAuth {
 
         if auth.is_on() {
             auth.repeat_activation(entry, self)?;
-            return Ok(DONE);
+            return Ok(());
         }
         if enterprise_state != LicenseState::Active {
             return Err(Rejection {
@@ -57,7 +59,7 @@ impl ReplicatedCommand for ActivateAuth {
         } else {
             None
         };
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -72,6 +74,9 @@ fn bind_initial_roles(auth: &mut AuthState) {
 
 /// Turns auth off and deletes its state, including pending logins.
 impl ReplicatedCommand for DeactivateAuth {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeactivate);
     const GROWS_STATE: bool = false;
 
@@ -79,13 +84,16 @@ impl ReplicatedCommand for DeactivateAuth {
         Some("auth".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.auth = AuthState::default();
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for ConfigureAuth {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthSetConfig);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -102,13 +110,13 @@ impl ReplicatedCommand for ConfigureAuth {
         before.auth.configuration() != after.auth.configuration()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         if let Some(config) = &self.configuration {
             check_configuration(config)?;
         }
 
         state.auth.configuration = self.configuration.clone().map(Arc::new);
-        Ok(DONE)
+        Ok(())
     }
 }
 

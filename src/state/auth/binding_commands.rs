@@ -1,17 +1,20 @@
 //! The commands that create and change role bindings.
 
 use muster_hooks::mutant;
-use muster_log::{CreateRoleBinding, ModifyRoleBinding, Rejection, RejectionKind, reply};
+use muster_log::{CreateRoleBinding, ModifyRoleBinding, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 
 use super::bindings::{self, Resource, RoleSet};
 use super::principal::{self, Principal};
 use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
-use crate::command::{DONE, ReplicatedCommand};
-use crate::{State, limits, rejection};
+use crate::command::ReplicatedCommand;
+use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for ModifyRoleBinding {
+    type Owner = owner::Session;
+    type Reply = ();
+
     /// The permission depends on the resource.
     const ACCESS: AccessRule = AccessRule::Token;
 
@@ -35,7 +38,7 @@ impl ReplicatedCommand for ModifyRoleBinding {
         roles(before) != roles(after)
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let role_set = RoleSet::AtLevel(state.level);
         let auth = &mut state.auth;
         auth.require_on()?;
@@ -65,7 +68,7 @@ impl ReplicatedCommand for ModifyRoleBinding {
         }
 
         auth.bindings.set(&resource, &self.principal, roles);
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -84,13 +87,16 @@ fn binding_permission(resource: &Resource) -> Permission {
 }
 
 impl ReplicatedCommand for CreateRoleBinding {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(bindings::describe(self.resource.as_ref()))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let auth = &mut state.auth;
         auth.require_on()?;
         let resource = require_resource(self.resource.as_ref())?;
@@ -100,6 +106,6 @@ impl ReplicatedCommand for CreateRoleBinding {
         }
 
         auth.bindings.create(resource);
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_log::{GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups, reply};
+use muster_log::{GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups};
 use muster_pachyderm::auth_v2::Permission;
 
 use super::principal::{self, Principal};
 use super::visible_names::check_group_visible;
 use crate::access::AccessRule;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::earlier_levels::auth::apply_claim;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 /// Memberships, indexed by principal and by group.
 #[derive(Clone, Debug, Default)]
@@ -151,6 +151,9 @@ fn check_groups(groups: &[String]) -> Result<(), Rejection> {
 }
 
 impl ReplicatedCommand for SetGroups {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthModifyGroupMembers);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -165,7 +168,7 @@ impl ReplicatedCommand for SetGroups {
         groups_changed(before, after, [&self.principal])
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.auth.require_on()?;
         let groups = &mut state.auth.groups;
         principal::check(&self.principal)?;
@@ -179,12 +182,15 @@ impl ReplicatedCommand for SetGroups {
         for group in &self.groups {
             groups.set(&self.principal, group, MembershipSource { by_hand: true, by_claim: false });
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Adds members to a group, then removes members from it.
 impl ReplicatedCommand for ModifyMembers {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthModifyGroupMembers);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -201,7 +207,7 @@ impl ReplicatedCommand for ModifyMembers {
         groups_changed(before, after, self.add.iter().chain(&self.remove))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.auth.require_on()?;
         let groups = &mut state.auth.groups;
         check_members(self, groups)?;
@@ -213,7 +219,7 @@ impl ReplicatedCommand for ModifyMembers {
         for name in &self.remove {
             groups.set(name, &self.group, MembershipSource::default());
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

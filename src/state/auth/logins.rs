@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
-    DeleteExpiredLogins, GroupsClaim, LoginRecord, Rejection, RejectionKind, StartLogin, reply,
+    DeleteExpiredLogins, GroupsClaim, LoginRecord, Rejection, RejectionKind, StartLogin,
 };
 
 use super::principal::Principal;
 use super::unfinished_logins::UnfinishedLogins;
 use crate::access::AccessRule;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// Pending logins by the digest of their OIDC `state` parameter.
 #[derive(Clone, Debug, Default)]
@@ -196,6 +196,9 @@ fn read_nonce(plaintext: &str, digest: &[u8]) -> Result<Digest, Rejection> {
 }
 
 impl ReplicatedCommand for DeleteExpiredLogins {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -204,14 +207,17 @@ impl ReplicatedCommand for DeleteExpiredLogins {
         Some("logins that are over".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.auth.logins.delete_expired(state.time);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Starts a login. This needs no authentication, so the number of logins is limited.
 impl ReplicatedCommand for StartLogin {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -219,7 +225,7 @@ impl ReplicatedCommand for StartLogin {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         // From feature level 2, a new login replaces an unfinished one if the table is full. Below
         // that level, the new login is rejected, and no addresses are stored.
         let can_replace = state.has(Feature::ReplacedLogins);
@@ -252,6 +258,6 @@ impl ReplicatedCommand for StartLogin {
             progress: LoginProgress::Started,
         };
         logins.insert(digest, login);
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -8,20 +8,23 @@ use std::time::Duration;
 
 use muster_log::{
     DeleteExpiredTokens, ForgetRevokedTokens, IssueRobotToken, Rejection, RejectionKind,
-    RevokeToken, RotateRootToken, TokenIssued, TokensRemoved, reply,
+    RevokeToken, RotateRootToken, TokenIssued, TokensRemoved,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use super::principal::{self, Principal};
 use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
 use crate::secret::{self, Digest};
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 /// Issues a token for a robot. The robot need not exist.
 impl ReplicatedCommand for IssueRobotToken {
+    type Owner = owner::Session;
+    type Reply = TokenIssued;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthGetRobotToken);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -32,7 +35,7 @@ impl ReplicatedCommand for IssueRobotToken {
         check_principal_visible(state, "robot", &robot_principal(self))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokenIssued, Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         auth.require_on()?;
@@ -54,9 +57,7 @@ impl ReplicatedCommand for IssueRobotToken {
 
         let expires = if ttl == 0 { LogTime::NEVER } else { entry.time + Duration::from_secs(ttl) };
         auth.tokens.insert(digest, &subject, expires, entry.index);
-        Ok(reply::Kind::TokenIssued(
-            TokenIssued { subject, ..TokenIssued::default() }.with_expires(expires),
-        ))
+        Ok(TokenIssued { subject, ..TokenIssued::default() }.with_expires(expires))
     }
 }
 
@@ -70,6 +71,9 @@ fn robot_principal(command: &IssueRobotToken) -> String {
 }
 
 impl ReplicatedCommand for RevokeToken {
+    type Owner = owner::Session;
+    type Reply = TokensRemoved;
+
     /// Tokens can be revoked by any caller who has them.
     const ACCESS: AccessRule = AccessRule::Token;
     const GROWS_STATE: bool = false;
@@ -84,13 +88,13 @@ impl ReplicatedCommand for RevokeToken {
         Some("no known token".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokensRemoved, Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         let digest = secret::read("token_digest", &self.token_digest)?;
 
         let number = u64::from(auth.tokens.revoke(&digest, entry.index));
-        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
+        Ok(TokensRemoved { number, ..TokensRemoved::default() })
     }
 }
 
@@ -105,6 +109,9 @@ pub(crate) fn deleted_at_once(requested: u32) -> usize {
 
 /// Deletes a limited number of expired tokens, including those in the revocation list.
 impl ReplicatedCommand for DeleteExpiredTokens {
+    type Owner = owner::Session;
+    type Reply = TokensRemoved;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeleteExpiredTokens);
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -113,14 +120,17 @@ impl ReplicatedCommand for DeleteExpiredTokens {
         Some("expired tokens".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokensRemoved, Rejection> {
         let removed = state.auth.tokens.delete_expired(state.time, deletion_limit(self.max));
-        Ok(reply::Kind::TokensRemoved(removed))
+        Ok(removed)
     }
 }
 
 /// Deletes a limited number of the tokens that remain after all tokens of a principal were revoked.
 impl ReplicatedCommand for ForgetRevokedTokens {
+    type Owner = owner::Session;
+    type Reply = TokensRemoved;
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -129,9 +139,9 @@ impl ReplicatedCommand for ForgetRevokedTokens {
         Some("revoked tokens".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokensRemoved, Rejection> {
         let removed = state.auth.tokens.delete_revoked(deletion_limit(self.max));
-        Ok(reply::Kind::TokensRemoved(removed))
+        Ok(removed)
     }
 }
 
@@ -145,13 +155,16 @@ fn deletion_limit(requested: u32) -> usize {
 
 /// Replaces all tokens of root with one token, which may be one of the current ones.
 impl ReplicatedCommand for RotateRootToken {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRotateRootToken);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("token of {}", principal::ROOT))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let entry = state.entry();
         let configured = configured_root_token(self, entry)?;
         let auth = &mut state.auth;
@@ -173,7 +186,7 @@ impl ReplicatedCommand for RotateRootToken {
             auth.tokens.revoke_unissued(configured, entry.index);
         }
         auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
-        Ok(DONE)
+        Ok(())
     }
 }
 

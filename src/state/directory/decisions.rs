@@ -5,7 +5,7 @@
 //! the removals with `DecideRemovals`. A decision without a reason concerns all reasons.
 
 use muster_log::{
-    AuditRecord, DecideRemovals, Finding, Hold, Rejection, RejectionKind, ReviewDirectory, reply,
+    AuditRecord, DecideRemovals, Finding, Hold, Rejection, RejectionKind, ReviewDirectory,
 };
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -18,11 +18,11 @@ use super::{DirectoryHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::texts::sanitized;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 const VERSION_BYTES: usize = 6;
 
@@ -84,6 +84,9 @@ impl DirectoryHandler<'_> {
 }
 
 impl ReplicatedCommand for DecideRemovals {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = muster_log::LockUser::ACCESS;
     const GROWS_STATE: bool = false;
 
@@ -101,7 +104,7 @@ impl ReplicatedCommand for DecideRemovals {
         }
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Directories)?;
         if self.reason.is_some() {
             state.require(Feature::DirectoryCoverage)?;
@@ -125,7 +128,7 @@ impl ReplicatedCommand for DecideRemovals {
                 None => status.holds.clear(),
             }
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -143,6 +146,9 @@ impl DirectoryView<'_> {
 }
 
 impl ReplicatedCommand for ReviewDirectory {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// The brake must work when a disk is nearly full, and each connector has one review.
     const GROWS_STATE: bool = false;
@@ -152,7 +158,7 @@ impl ReplicatedCommand for ReviewDirectory {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::DirectoryCoverage)?;
         state
             .directory_view()
@@ -172,7 +178,7 @@ impl ReplicatedCommand for ReviewDirectory {
         if has_stopped {
             audit_stopped_following(state, self);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@
 
 use muster_log::{
     Absence, Account, AccountSample, DirectoryServer, DirectoryStatus, Finding, PastRemoval,
-    PendingRemoval, RecordFindings, Rejection, RoundResult, reply,
+    PendingRemoval, RecordFindings, Rejection, RoundResult,
 };
 
 use super::lag::note_server;
@@ -14,13 +14,13 @@ use super::reason::Reason;
 use super::{DirectoryHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::last_login;
 use crate::level::{AppliedEntry, Feature};
 use crate::rejection::{self, invalid};
 use crate::texts::sanitized;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 /// Why the directory has removed an account; `Absence::None` if it has not.
 pub fn absence_of(account: &Account) -> Absence {
@@ -184,6 +184,9 @@ impl DirectoryHandler<'_> {
 }
 
 impl ReplicatedCommand for RecordFindings {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// Leavers must be removed when a disk is nearly full, and each account has one finding.
     const GROWS_STATE: bool = false;
@@ -193,7 +196,7 @@ impl ReplicatedCommand for RecordFindings {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         check_findings(self, state)?;
 
         let connector = self.connector_id.as_str();
@@ -218,7 +221,7 @@ impl ReplicatedCommand for RecordFindings {
             finish_round(status, result);
             note_coverage(status, result, asked, entry);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

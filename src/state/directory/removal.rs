@@ -3,9 +3,7 @@
 //! A pending removal can have several *reasons*, such as one for each lost group. The command lists
 //! those that the brake *holds*; the others are *due*.
 
-use muster_log::{
-    Absence, Account, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply,
-};
+use muster_log::{Absence, Account, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess};
 use muster_text::escape::escape;
 
 use super::DirectoryHandler;
@@ -17,14 +15,17 @@ use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
 use crate::texts::sanitized;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 impl ReplicatedCommand for RemoveAccess {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
@@ -34,7 +35,7 @@ impl ReplicatedCommand for RemoveAccess {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Directories)?;
         if self.user_ids.len() > limits::REMOVALS_PER_COMMAND_MAX {
             return Err(rejection::too_many("removals", limits::REMOVALS_PER_COMMAND_MAX));
@@ -49,7 +50,7 @@ impl ReplicatedCommand for RemoveAccess {
             let key = AccountRef { connector: &self.connector_id, user_id };
             remove_due_access(state, key, &held, self.reviewed_index);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

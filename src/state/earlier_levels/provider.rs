@@ -1,8 +1,7 @@
 //! How earlier levels treat claims, sessions and the logins of deleted clients.
 
-use muster_log::{Account, Connector, EndSessions, Grant, OidcClient, SessionsEnded, reply};
+use muster_log::{Account, Connector, EndSessions, Grant, OidcClient, SessionsEnded};
 
-use crate::command::DONE;
 use crate::identity::accounts::AccountRef;
 use crate::identity::grants::grant_id_of;
 use crate::level::Feature;
@@ -67,10 +66,9 @@ pub(crate) fn repeated_client_at_level_2(
 }
 
 /// A deleted client is no longer linked to its cluster.
-pub(crate) fn finish_client_deletion_at_level_3(state: &mut State, id: &str) -> reply::Kind {
+pub(crate) fn finish_client_deletion_at_level_3(state: &mut State, id: &str) {
     state.management.clusters.unlink(id);
     state.login_handler().end_orphans_at_level_5();
-    DONE
 }
 
 /// Ends only the sessions themselves, with their grants.

@@ -4,17 +4,17 @@
 //! - The record holds the verified user between two requests. The response to the post gives the
 //!   browser a random *ticket*, with which its next request continues the login.
 
-use muster_log::{AcceptAssertion, AssertionRecord, Grant, Rejection, reply};
+use muster_log::{AcceptAssertion, AssertionRecord, Grant, Rejection};
 
 use super::codes;
 use super::grants::{grant_invalid, principal_of};
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl Row for AssertionRecord {
     const MAX: usize = limits::ASSERTIONS_MAX;
@@ -36,6 +36,9 @@ impl Row for AssertionRecord {
 /// Stores an assertion, and rejects one that was posted before. A retry with the same ticket
 /// succeeds, so that a replica can repeat the command after a leader failure.
 impl ReplicatedCommand for AcceptAssertion {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// A user needs no role to post an assertion.
     const NEEDS_ROLE: bool = false;
@@ -45,7 +48,7 @@ impl ReplicatedCommand for AcceptAssertion {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::SignInRecords)?;
         // The SAML connector accepts an assertion for less than this time, so an assertion cannot
         // be replayed after its record has expired.
@@ -57,7 +60,7 @@ impl ReplicatedCommand for AcceptAssertion {
         let assertions = &mut state.identity.sign_ins.assertions;
         if let Some(known) = assertions.get(&assertion.id, state.time) {
             let is_retry = known.ticket_digest == assertion.ticket_digest;
-            return if is_retry { Ok(DONE) } else { Err(grant_invalid("assertion")) };
+            return if is_retry { Ok(()) } else { Err(grant_invalid("assertion")) };
         }
         // No record may be displaced, because its assertion could then be replayed.
         if !assertions.has_room_for(&assertion) {
@@ -65,6 +68,6 @@ impl ReplicatedCommand for AcceptAssertion {
         }
 
         assertions.set(assertion);
-        Ok(DONE)
+        Ok(())
     }
 }

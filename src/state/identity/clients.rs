@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
-    ClientSettings, CreateClient, OidcClient, Rejection, RejectionKind, UpdateClient, reply,
+    ClientSettings, CreateClient, OidcClient, Rejection, RejectionKind, UpdateClient,
 };
 use muster_pachyderm::auth_v2::Permission;
 use prost::Message as _;
@@ -19,10 +19,10 @@ use prost::Message as _;
 use super::client_owners::deployment_id;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::command::{ReplicatedCommand, changed_fields};
 use crate::level::Feature;
 use crate::names::check_visible;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct OidcClients {
@@ -159,6 +159,9 @@ pub(crate) fn validated(command: &CreateClient) -> Result<&OidcClient, Rejection
 
 /// Changes the fields that are present in the command.
 impl ReplicatedCommand for UpdateClient {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateOidcClient);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -185,7 +188,7 @@ impl ReplicatedCommand for UpdateClient {
         before.identity.clients.get(id) != after.identity.clients.get(id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         // Despite its name, `SignInRecords` also covers the settings and previous secrets of
         // clients. Replicas of a lower level do not know these fields.
         if self.settings.is_some() || self.previous_secret_seconds.is_some() {
@@ -193,7 +196,7 @@ impl ReplicatedCommand for UpdateClient {
         }
 
         state.identity.clients.update(self, state.time)?;
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -3,17 +3,20 @@
 use std::sync::Arc;
 
 use muster_log::{
-    ConfigureAuth, ConfigureIdentity, IdentityConfig, OidcConfig, Rejection, RejectionKind, reply,
+    ConfigureAuth, ConfigureIdentity, IdentityConfig, OidcConfig, Rejection, RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::command::{ReplicatedCommand, without_credentials};
 use crate::level::Feature;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for ConfigureIdentity {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentitySetConfig);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -37,7 +40,7 @@ impl ReplicatedCommand for ConfigureIdentity {
         before.identity.config() != after.identity.config()
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let Some(config) = &self.config else {
             return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "config"));
         };
@@ -47,7 +50,7 @@ impl ReplicatedCommand for ConfigureIdentity {
         }
 
         state.identity.config = Some(Arc::new(config.clone()));
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -6,17 +6,17 @@
 use std::time::Duration;
 
 use muster_log::{
-    ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession, reply,
+    ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession,
 };
 use prost::Message as _;
 
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl Row for ConsoleSession {
     const MAX: usize = limits::CONSOLE_SESSIONS_MAX;
@@ -37,6 +37,9 @@ impl Row for ConsoleSession {
 
 /// Stores a session or a link for the caller. If the command names a link, that link is used up.
 impl ReplicatedCommand for StartConsoleSession {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Token;
     const NEEDS_ROLE: bool = false;
     /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
@@ -48,7 +51,7 @@ impl ReplicatedCommand for StartConsoleSession {
         Some(if is_link { "console link" } else { "console session" }.to_owned())
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.require(Feature::SignInRecords)?;
         let session = self.session.clone().unwrap_or_default();
         limits::check_size("token", session.encoded_len(), limits::TEXT_BYTES_MAX)?;
@@ -60,7 +63,7 @@ impl ReplicatedCommand for StartConsoleSession {
         let sessions = &mut state.identity.sign_ins.console_sessions;
         let is_retry = sessions.get(&session.id, state.time).is_some();
         if is_retry {
-            return Ok(DONE);
+            return Ok(());
         }
         let link = sessions.get(&self.link_id, state.time);
         let is_link_of_caller = link.is_some_and(|it| it.is_link && it.principal == caller.name());
@@ -72,11 +75,14 @@ impl ReplicatedCommand for StartConsoleSession {
         let lifetime = Duration::from_secs(self.seconds.min(limits::CONSOLE_SESSION_SECONDS));
         let session = ConsoleSession { principal: caller.name().to_owned(), ..session };
         sessions.set(session.with_ends(state.time + lifetime));
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for EndConsoleSession {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
@@ -91,8 +97,8 @@ impl ReplicatedCommand for EndConsoleSession {
         session.map(|it| it.principal.clone())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.identity.sign_ins.console_sessions.remove(&self.id);
-        Ok(DONE)
+        Ok(())
     }
 }

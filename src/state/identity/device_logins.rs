@@ -4,17 +4,17 @@
 //! secret *device code*. When the user has signed in, `IssueCode` deletes the row, and the device
 //! code becomes an authorization code.
 
-use muster_log::{DenyDeviceLogin, DeviceLogin, Rejection, StartDeviceLogin, reply};
+use muster_log::{DenyDeviceLogin, DeviceLogin, Rejection, StartDeviceLogin};
 use prost::Message as _;
 
 use super::grants::grant_invalid;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 impl Row for DeviceLogin {
     const MAX: usize = limits::DEVICE_LOGINS_MAX;
@@ -37,6 +37,9 @@ impl Row for DeviceLogin {
 /// Stores a pending login. A retry succeeds, but another device with the same user code is
 /// rejected.
 impl ReplicatedCommand for StartDeviceLogin {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     /// The login is audited later, by `IssueCode`.
@@ -44,7 +47,7 @@ impl ReplicatedCommand for StartDeviceLogin {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::SignInRecords)?;
         let ends = state.time + limits::DEVICE_LOGIN_LIFETIME;
         let login = self.login.clone().unwrap_or_default().with_ends(ends);
@@ -53,16 +56,19 @@ impl ReplicatedCommand for StartDeviceLogin {
         let logins = &mut state.identity.sign_ins.device_logins;
         if let Some(known) = logins.get(&login.user_code, state.time) {
             let is_retry = known.code_digest == login.code_digest;
-            return if is_retry { Ok(DONE) } else { Err(grant_invalid("user_code")) };
+            return if is_retry { Ok(()) } else { Err(grant_invalid("user_code")) };
         }
 
         logins.set(login);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Marks a login as denied. The row stays, so that the device gets this answer when it polls.
 impl ReplicatedCommand for DenyDeviceLogin {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -70,12 +76,12 @@ impl ReplicatedCommand for DenyDeviceLogin {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let logins = &mut state.identity.sign_ins.device_logins;
         let login = logins.get(&self.user_code, state.time).cloned();
         let login = login.ok_or_else(|| grant_invalid("user_code"))?;
 
         logins.set(DeviceLogin { is_denied: true, ..login });
-        Ok(DONE)
+        Ok(())
     }
 }

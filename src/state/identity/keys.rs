@@ -14,16 +14,16 @@ use std::sync::Arc;
 
 use muster_log::{
     PublishSigningKey, Rejection, RejectionKind, RetiredKey, SigningKey, SigningKeysRecord,
-    TurnSigningKeys, reply,
+    TurnSigningKeys,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyUse {
@@ -275,6 +275,9 @@ fn keys_changed() -> Rejection {
 /// Publishes a key. Rejected if the keys have changed since the command was proposed, for example
 /// by the previous leader.
 impl ReplicatedCommand for PublishSigningKey {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     /// Only the server publishes single keys. `access` lets administrators replace all keys.
     const ACCESS: AccessRule = AccessRule::Internal;
 
@@ -290,7 +293,7 @@ impl ReplicatedCommand for PublishSigningKey {
         }
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let now = state.time;
         let keys = keys_of_command(state, self.for_clusters)?;
         let key = validated(self.key.as_ref())?;
@@ -318,19 +321,22 @@ impl ReplicatedCommand for PublishSigningKey {
         } else {
             keys.next = Some(published);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Rotates the keys: the next key begins to sign, and the current key is retired.
 impl ReplicatedCommand for TurnSigningKeys {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(&self.next_kid))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let now = state.time;
         let keys = keys_of_command(state, self.for_clusters)?;
         let current = keys.current.as_ref().ok_or_else(keys_changed)?;
@@ -342,6 +348,6 @@ impl ReplicatedCommand for TurnSigningKeys {
 
         let key = Arc::clone(&next.key);
         keys.set_current(PublishedKey { key, since: now });
-        Ok(DONE)
+        Ok(())
     }
 }

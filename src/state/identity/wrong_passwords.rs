@@ -10,16 +10,16 @@
 
 use std::time::Duration;
 
-use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply};
+use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords};
 use muster_pachyderm::auth_v2::Permission;
 
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// How long the record of an unlock is kept. Each replica also counts attempts in memory,
 /// and resets that count when it sees a new `unlocked`.
@@ -38,6 +38,9 @@ impl Row for WrongPasswords {
 }
 
 impl ReplicatedCommand for CountWrongPassword {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
     /// reject this command, and wrong passwords would not be counted.
@@ -48,7 +51,7 @@ impl ReplicatedCommand for CountWrongPassword {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::SignInRecords)?;
         limits::check_text("id", &self.id, limits::TEXT_BYTES_MAX)?;
 
@@ -58,13 +61,16 @@ impl ReplicatedCommand for CountWrongPassword {
         row.set_forgotten(row.forgotten().max(state.time) + self.interval());
         row.set_ends(row.ends().max(row.forgotten()));
         table.set(row);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Ends the lockout of a login name. `ids` names the rows to reset, one for each connector. `name`
 /// is only for the audit log.
 impl ReplicatedCommand for UnlockPassword {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
     const GROWS_STATE: bool = false;
 
@@ -72,7 +78,7 @@ impl ReplicatedCommand for UnlockPassword {
         Some(format!("wrong passwords of {}", self.name))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::SignInRecords)?;
         if self.ids.len() > limits::CONNECTORS_MAX {
             return Err(rejection::too_many("connectors", limits::CONNECTORS_MAX));
@@ -89,6 +95,6 @@ impl ReplicatedCommand for UnlockPassword {
                 .wrong_passwords
                 .set(row.with_unlocked(state.time).with_ends(state.time + UNLOCK_RETENTION));
         }
-        Ok(DONE)
+        Ok(())
     }
 }

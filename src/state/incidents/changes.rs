@@ -6,20 +6,20 @@
 use muster_hooks::mutant;
 use muster_log::{
     AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
-    IncidentUpdate, Label, Rejection, RejectionKind, Severity, reply,
+    IncidentUpdate, Label, Rejection, RejectionKind, Severity,
 };
 use muster_types::component::Component;
 
 use super::{IncidentExt as _, IncidentHandler, UpdateExt as _};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::events::{event_id, kind_name};
 use crate::fleet::Cluster;
 use crate::fleet::arrivals::ArrivalTable;
 use crate::level::Feature;
 use crate::names::NoteRule;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// What an opening or an escalation needs besides its event.
 pub(crate) struct Start<'a> {
@@ -306,6 +306,9 @@ fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> Fle
 }
 
 impl ReplicatedCommand for AcknowledgeIncidents {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
     const GROWS_STATE: bool = false;
 
@@ -318,7 +321,7 @@ impl ReplicatedCommand for AcknowledgeIncidents {
         NoteRule::of(state).check("note", &self.note)
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         if !state.has(Feature::Incidents) {
             return Err(rejection::new(RejectionKind::CommandIncomplete));
         }
@@ -330,7 +333,7 @@ impl ReplicatedCommand for AcknowledgeIncidents {
         for id in &self.ids {
             state.incident_handler().acknowledge(*id, caller.name(), &self.note);
         }
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {

@@ -7,7 +7,7 @@
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
-use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess, reply};
+use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess};
 use muster_pachyderm::auth_v2::Permission;
 use muster_types::sync_report::ACCESS_PART_BYTES_MAX;
 use muster_types::v1::{AccessFacts, AccessRequest};
@@ -17,10 +17,10 @@ use super::Agents;
 use super::access_index::AccessIndex;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
-use crate::{State, limits, secret};
+use crate::{State, limits, owner, secret};
 
 #[derive(Clone, Debug, Default)]
 pub struct AccessReports {
@@ -136,6 +136,9 @@ impl Agents<'_> {
 }
 
 impl ReplicatedCommand for SubmitAccess {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// `execute` checks the agent's secret.
     const ACCESS: AccessRule = AccessRule::Open;
 
@@ -143,7 +146,7 @@ impl ReplicatedCommand for SubmitAccess {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::AccessReports)?;
         let mut part = self.part.clone().unwrap_or_default();
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
@@ -169,11 +172,14 @@ impl ReplicatedCommand for SubmitAccess {
         // The decoded bytes would keep the whole buffer of the log in memory.
         part.facts = part.facts.to_vec().into();
         state.management.access_reports.add(part);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for RefreshAccess {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// Whoever may read the report may ask for a current one.
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterGetBindings);
     const GROWS_STATE: bool = false;
@@ -182,7 +188,7 @@ impl ReplicatedCommand for RefreshAccess {
         Some(format!("{} clusters", self.clusters.len()))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::AccessReports)?;
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::too_many("clusters", limits::CLUSTERS_PER_COMMAND_MAX));
@@ -195,6 +201,6 @@ impl ReplicatedCommand for RefreshAccess {
                 management.clusters.modify(id, |row| row.access_request = revision);
             }
         }
-        Ok(DONE)
+        Ok(())
     }
 }

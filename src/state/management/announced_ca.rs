@@ -4,17 +4,17 @@
 //! An announcement has two steps, each with its own revision. After the first, agents trust the
 //! announced CAs besides their own. After it is *finished*, they trust no others.
 
-use muster_log::{AnnounceCa, AnnouncedCa, Rejection, reply};
+use muster_log::{AnnounceCa, AnnouncedCa, Rejection};
 use muster_types::v1;
 
 use super::{ADMINISTRATOR, Management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::rejection::invalid;
 use crate::secret::token_digest;
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 /// What an [`AnnounceCa`] command requests.
 #[derive(Clone, Copy)]
@@ -46,6 +46,9 @@ fn has_any_ca(announcement: &AnnouncedCa) -> bool {
 }
 
 impl ReplicatedCommand for AnnounceCa {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// Whoever has the key of an announced CA can give the agents policies.
     const ACCESS: AccessRule = ADMINISTRATOR;
 
@@ -79,7 +82,7 @@ impl ReplicatedCommand for AnnounceCa {
         before.management.announced_ca != after.management.announced_ca
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::AnnouncedCa)?;
         limits::check_size("certificates", self.certificates.len(), limits::CA_BYTES_MAX)?;
 
@@ -106,7 +109,7 @@ impl ReplicatedCommand for AnnounceCa {
             let revision = state.management.next_revision(state.time);
             state.management.announced_ca = Some(AnnouncedCa { revision, ..wanted });
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use muster_log::{
     CreateEnrollmentToken, EnrolledAttributes, EnrollmentToken, ManagedCluster, Rejection,
-    RejectionKind, RevokeEnrollmentToken, SetClusterAttributes, UserLock, reply,
+    RejectionKind, RevokeEnrollmentToken, SetClusterAttributes, UserLock,
 };
 use prost::Message as _;
 
@@ -18,13 +18,13 @@ use super::{ADMINISTRATOR, Management, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::AttributeChange;
 use crate::identity::accounts::User;
 use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
-use crate::{LogTime, State, limits, secret};
+use crate::{LogTime, State, limits, owner, secret};
 
 /// Bytes of a token's digest that form its ID.
 const ID_BYTES: usize = 6;
@@ -135,6 +135,9 @@ impl Management {
 }
 
 impl ReplicatedCommand for CreateEnrollmentToken {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// The token decides about the attributes of its clusters, and so about their policies.
     const ACCESS: AccessRule = ADMINISTRATOR;
 
@@ -151,7 +154,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         Some(format!("{max_uses} uses in {} seconds for {clusters}", self.seconds))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         let token = self.token.clone().unwrap_or_default();
         check_token(state, &token, self.seconds)?;
@@ -180,7 +183,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         };
         tokens.set(token.with_created(now).with_expires(now + Duration::from_secs(self.seconds)));
         state.management.enrollment_tokens = tokens;
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -216,6 +219,9 @@ fn check_reusable(token: &EnrollmentToken, seconds: u64) -> Result<(), Rejection
 }
 
 impl ReplicatedCommand for RevokeEnrollmentToken {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = ADMINISTRATOR;
     const GROWS_STATE: bool = false;
 
@@ -225,13 +231,13 @@ impl ReplicatedCommand for RevokeEnrollmentToken {
         Some(if is_known { token_name(&self.id) } else { "no known enrollment token".to_owned() })
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
 
         if state.management.enrollment_tokens.by_id.remove(&self.id).is_none() {
             return Err(rejection::new(RejectionKind::EnrollmentTokenUnknown));
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

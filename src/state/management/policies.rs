@@ -10,7 +10,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_log::{
     AccessPolicy, AuditRecord, EndPolicies, FleetEventKind, PolicyRecord, Rejection, RejectionKind,
-    RemoveAccessPolicy, SetAccessPolicy, reply,
+    RemoveAccessPolicy, SetAccessPolicy,
 };
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 use muster_types::v1;
@@ -24,7 +24,7 @@ use crate::auth::AuthState;
 use crate::auth::bindings::{RoleSet, find_roles};
 use crate::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, Principal};
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
@@ -33,7 +33,7 @@ use crate::rejection::{self, invalid};
 use crate::secret::Digest;
 use crate::selector::keyed::KeyedSelector;
 use crate::selector::{self, Selector};
-use crate::{LogTime, State, limits, versions};
+use crate::{LogTime, State, limits, owner, versions};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -275,6 +275,9 @@ pub fn policy_unknown(name: &str) -> Rejection {
 }
 
 impl ReplicatedCommand for SetAccessPolicy {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = ADMINISTRATOR;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -304,7 +307,7 @@ impl ReplicatedCommand for SetAccessPolicy {
         before.management.revision() != after.management.revision()
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         let policy = checked_policy(self, state, caller)?;
 
@@ -313,13 +316,13 @@ impl ReplicatedCommand for SetAccessPolicy {
             if state.agent_handler().remove_policy(&policy.definition.name, caller) {
                 state.agent_handler().publish_policies(self.keep_newer);
             }
-            return Ok(DONE);
+            return Ok(());
         }
 
         let policies = &mut state.management.policies;
         let stored_policy = policies.get(&policy.definition.name);
         if stored_policy.is_some_and(|stored| stored.definition == policy.definition) {
-            return Ok(DONE);
+            return Ok(());
         }
         if stored_policy.is_none() && policies.by_name.len() >= limits::POLICIES_MAX {
             return Err(rejection::too_many("policies", limits::POLICIES_MAX));
@@ -329,7 +332,7 @@ impl ReplicatedCommand for SetAccessPolicy {
         policies.set(policy);
         state.events.record_change(state.entry(), FleetEventKind::PolicyChanged, &name, caller);
         state.agent_handler().publish_policies(self.keep_newer);
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -359,6 +362,9 @@ fn checked_policy(
 }
 
 impl ReplicatedCommand for RemoveAccessPolicy {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = ADMINISTRATOR;
     const GROWS_STATE: bool = false;
 
@@ -366,17 +372,20 @@ impl ReplicatedCommand for RemoveAccessPolicy {
         Some(format!("policy:{}", self.name))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         if !state.agent_handler().remove_policy(&self.name, caller) {
             return Err(policy_unknown(&self.name));
         }
         state.agent_handler().publish_policies(self.keep_newer);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for EndPolicies {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -385,7 +394,7 @@ impl ReplicatedCommand for EndPolicies {
         None
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.require(Feature::ExpiringAccess)?;
         for name in state.management.policies.ended(state.time) {
             state.agent_handler().remove_policy(&name, caller);
@@ -401,7 +410,7 @@ impl ReplicatedCommand for EndPolicies {
             };
             state.audit.record_success(state.entry(), record, RecordPolicy::Always);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -7,9 +7,7 @@
 
 use std::time::Duration;
 
-use muster_log::{
-    ConditionKind, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport, reply,
-};
+use muster_log::{ConditionKind, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport};
 use muster_types::v1::SyncRequest;
 use prost::Message as _;
 
@@ -18,12 +16,12 @@ use super::rotation::agent_name;
 use super::{AgentHandler, Agents, failures, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::health::protection;
 use crate::level::Feature;
 use crate::secret::{self, cluster_secret_digest};
 use crate::time::DurationExt as _;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 /// The shortest report period, which is longer than an agent waits before it repeats a failed call.
 const PERIOD_MIN: Duration = Duration::from_secs(4);
@@ -176,6 +174,9 @@ impl AgentHandler<'_> {
 }
 
 impl ReplicatedCommand for RecordSyncs {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// Agents must be able to confirm locks when a disk is nearly full. The growth is bounded,
     /// because each cluster has only one report.
@@ -185,7 +186,7 @@ impl ReplicatedCommand for RecordSyncs {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         for report in self.records.iter().filter_map(|record| record.report.as_ref()) {
             limits::check_size("report", report.encoded_len(), limits::SYNC_REPORT_BYTES_MAX)?;
@@ -207,6 +208,6 @@ impl ReplicatedCommand for RecordSyncs {
             state.agent_handler().follow_cluster(id);
             state.agent_handler().renew_report(id, &progress);
         }
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -11,17 +11,15 @@
 use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
-use muster_log::{
-    BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport, reply,
-};
+use muster_log::{BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport};
 
 use super::{ADMINISTRATOR, AgentHandler, Agents, Management, policies, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 /// Which policies the agent of a cluster enforces.
 #[derive(Clone, Copy, Debug)]
@@ -202,6 +200,9 @@ impl<'a> Agents<'a> {
 }
 
 impl ReplicatedCommand for ConfirmPolicies {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = ADMINISTRATOR;
     const GROWS_STATE: bool = false;
 
@@ -213,12 +214,12 @@ impl ReplicatedCommand for ConfirmPolicies {
         !before.management.discarded.is_empty()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
 
         state.management.next_revision(state.time);
         state.agent_handler().confirm_policies();
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -17,16 +17,16 @@
 use std::time::Duration;
 
 use muster_hooks::mutant;
-use muster_log::{LostTime, RecordRollback, Rejection, reply};
+use muster_log::{LostTime, RecordRollback, Rejection};
 use muster_types::v1::SyncRequest;
 
 use super::restores::{contains, span};
 use super::{Agents, Management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 /// The shortest gap that is recorded. No group is restored and restarted faster. Revisions can be
 /// slightly ahead of the log time, and so could lie within a shorter gap.
@@ -102,6 +102,9 @@ fn name_of(witness: &RecordRollback) -> String {
 }
 
 impl ReplicatedCommand for RecordRollback {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -109,13 +112,13 @@ impl ReplicatedCommand for RecordRollback {
         Some(format!("restore noticed by {}", name_of(self)))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Rollbacks)?;
         limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
         limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
         // Another witness may have been faster.
         if !state.agents().is_rollback_shown_by(self) {
-            return Ok(DONE);
+            return Ok(());
         }
 
         // Policies that are ahead of the log lie in no gap, so their time is stored with the
@@ -137,7 +140,7 @@ impl ReplicatedCommand for RecordRollback {
         if !state.quarantine.is_active() {
             state.quarantine.start_after_rollback(name_of(self), now);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

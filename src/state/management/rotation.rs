@@ -6,18 +6,21 @@
 
 use std::time::Duration;
 
-use muster_log::{Rejection, RequestRotation, Rotation, UpdateClient, reply};
+use muster_log::{Rejection, RequestRotation, Rotation, UpdateClient};
 
 use super::{ADMINISTRATOR, AgentHandler, Agents, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
-use crate::{State, limits, rejection};
+use crate::command::ReplicatedCommand;
+use crate::{State, limits, owner, rejection};
 
 /// How long the previous secrets outlast a rotation, for requests that pachd has started.
 const OVERLAP: Duration = Duration::from_secs(10);
 
 impl ReplicatedCommand for RequestRotation {
+    type Owner = owner::Management;
+    type Reply = ();
+
     const ACCESS: AccessRule = ADMINISTRATOR;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -31,7 +34,7 @@ impl ReplicatedCommand for RequestRotation {
         before.management.revision() != after.management.revision()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::too_many("clusters", limits::CLUSTERS_PER_COMMAND_MAX));
@@ -52,7 +55,7 @@ impl ReplicatedCommand for RequestRotation {
             let rotation = Rotation { revision, ..Rotation::default() }.with_requested(now);
             state.agent_handler().modify_managed(id, |cluster| cluster.rotation = Some(rotation));
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

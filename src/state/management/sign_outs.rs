@@ -11,7 +11,7 @@
 //! A cluster's `SignOuts` has the last `batch` with its `revision`. Its field `done` has the
 //! fingerprints of the users of all batches, sorted for a binary search.
 
-use muster_log::{ConditionKind, Rejection, SignOutUsers, SignOuts, reply};
+use muster_log::{ConditionKind, Rejection, SignOutUsers, SignOuts};
 use muster_types::v1::LockChange;
 
 use super::checks::Checks;
@@ -20,9 +20,9 @@ use super::{Agents, Management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::Feature;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 /// The name of the lock that carries a batch. A lock with a user's own name would replace a real
 /// lock of that user at the agent.
@@ -177,6 +177,9 @@ impl Agents<'_> {
 }
 
 impl ReplicatedCommand for SignOutUsers {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
@@ -186,7 +189,7 @@ impl ReplicatedCommand for SignOutUsers {
         Some(format!("cluster:{cluster}: {} without an account: {}", users.len(), users.join(", ")))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::ExactIdentities)?;
         if self.users.len() > limits::SIGN_OUTS_PER_COMMAND_MAX {
             return Err(rejection::too_many("users", limits::SIGN_OUTS_PER_COMMAND_MAX));
@@ -196,10 +199,10 @@ impl ReplicatedCommand for SignOutUsers {
         let users: Vec<_> =
             users.filter(|user| state.agents().needs_sign_out(&self.cluster, user)).collect();
         if users.is_empty() || !state.agents().is_ready_for_sign_outs(&self.cluster) {
-            return Ok(DONE);
+            return Ok(());
         }
 
         state.management.publish_sign_outs(&self.cluster, &users, state.time);
-        Ok(DONE)
+        Ok(())
     }
 }

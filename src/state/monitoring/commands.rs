@@ -7,20 +7,23 @@ use std::time::Duration;
 
 use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
-    RejectionKind, reply,
+    RejectionKind,
 };
 
 use crate::access::{AccessRule, FLEET_CHANGE};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::health::timeline::Outage;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
 use crate::texts::format_seconds;
 use crate::time::LogTime;
-use crate::{State, limits, selector};
+use crate::{State, limits, owner, selector};
 
 impl ReplicatedCommand for EvaluateFleet {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -28,7 +31,7 @@ impl ReplicatedCommand for EvaluateFleet {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         if !state.has(Feature::FleetMonitoring) {
             return Err(rejection::new(RejectionKind::CommandIncomplete));
         }
@@ -57,11 +60,14 @@ impl ReplicatedCommand for EvaluateFleet {
         state.monitor().end_immediate_silences(&self.clusters, now);
 
         state.evaluate_group();
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for ConfigureMonitoring {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -70,18 +76,21 @@ impl ReplicatedCommand for ConfigureMonitoring {
         Some("monitoring".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let grace = Duration::from_millis(self.grace_ms);
         if state.monitoring.grace != grace {
             state.monitoring.grace = grace;
             state.fleet.all_changed();
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Excuses the heartbeats that were missing in a past time. An empty region means all regions.
 impl ReplicatedCommand for DeclareOutage {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = FLEET_CHANGE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -95,7 +104,7 @@ impl ReplicatedCommand for DeclareOutage {
         Some(format!("from {} ago until {} ago", ago(outage.start()), ago(outage.end())))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "outage");
         let declared = self.outage.as_ref().ok_or_else(missing)?;
         let start = declared.start();
@@ -131,6 +140,6 @@ impl ReplicatedCommand for DeclareOutage {
         };
         state.events.record(state.entry(), event.with_duration(end - start));
         state.fleet.all_changed();
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -6,20 +6,20 @@
 
 use muster_log::{
     ReceiverKind, ReceiverRecord, ReceiverSettings, Rejection, RejectionKind, RemoveReceiver,
-    RetryDeliveries, SetReceiver, reply,
+    RetryDeliveries, SetReceiver,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use super::{UrlForm, bit_of, check, needs_incidents};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::events::severity_name;
 use crate::incidents::addresses_of;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
 use crate::time::{LogTime, TICK};
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 /// Only administrators have this permission.
 const OPERATOR_CHANGE: AccessRule =
@@ -34,6 +34,9 @@ pub fn resource(name: &str, state: &State) -> String {
 }
 
 impl ReplicatedCommand for SetReceiver {
+    type Owner = owner::Notifier;
+    type Reply = ();
+
     const ACCESS: AccessRule = OPERATOR_CHANGE;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
@@ -72,7 +75,7 @@ impl ReplicatedCommand for SetReceiver {
         before.receivers.get(name) != after.receivers.get(name)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let settings = checked_settings(self, state)?;
 
         let mut receiver = match state.receivers.get(&settings.name) {
@@ -105,7 +108,7 @@ impl ReplicatedCommand for SetReceiver {
 
         resume_and_store(state, receiver);
         state.incidents.route_all_again();
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -228,6 +231,9 @@ pub fn has_new_destination(command: &SetReceiver, current: &ReceiverRecord) -> b
 }
 
 impl ReplicatedCommand for RemoveReceiver {
+    type Owner = owner::Notifier;
+    type Reply = ();
+
     const ACCESS: AccessRule = OPERATOR_CHANGE;
     const GROWS_STATE: bool = false;
 
@@ -235,16 +241,19 @@ impl ReplicatedCommand for RemoveReceiver {
         Some(resource(&self.name, state))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let bit = bit_of(state.receivers.require(&self.name)?);
 
         state.incidents.forget_receiver(bit);
         state.receivers.0.remove(&self.name);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for RetryDeliveries {
+    type Owner = owner::Notifier;
+    type Reply = ();
+
     const ACCESS: AccessRule = OPERATOR_CHANGE;
     const GROWS_STATE: bool = false;
 
@@ -252,7 +261,7 @@ impl ReplicatedCommand for RetryDeliveries {
         Some(resource(&self.name, state))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
 
         let recipient_failures =
@@ -262,6 +271,6 @@ impl ReplicatedCommand for RetryDeliveries {
             failed.set_next(state.time.max(LogTime::NEVER + TICK));
         }
         resume_and_store(state, receiver);
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -8,20 +8,23 @@ use std::sync::Arc;
 
 use muster_log::{
     DeliveryResult, FailedDelivery, Incident, IncidentChange, ReceiverRecord, RecordDeliveries,
-    Rejection, RejectionKind, reply,
+    Rejection, RejectionKind,
 };
 
 use super::recipients::{recipient_view, recipients_of, with_view};
 use super::urls_of;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::incidents::{IncidentExt as _, Recipient};
 use crate::level::Feature;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for RecordDeliveries {
+    type Owner = owner::Notifier;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -29,7 +32,7 @@ impl ReplicatedCommand for RecordDeliveries {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let receiver = Arc::clone(state.receivers.require(&self.name)?);
         let is_known =
             receiver.id == self.id && recipients_of(&receiver, state).contains(&self.recipient);
@@ -60,7 +63,7 @@ impl ReplicatedCommand for RecordDeliveries {
         if self.disable {
             state.delivery_handler().evaluate_receivers();
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -1,17 +1,20 @@
 //! The command that stores the secrets of a receiver under a new data key.
 
-use muster_log::{ReceiverRecord, ReencryptReceiver, Rejection, reply};
+use muster_log::{ReceiverRecord, ReencryptReceiver, Rejection};
 
 use super::commands::resource;
 use super::{UrlForm, check};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
 use crate::rejection::invalid;
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 impl ReplicatedCommand for ReencryptReceiver {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -19,12 +22,12 @@ impl ReplicatedCommand for ReencryptReceiver {
         Some(resource(&self.name, state))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let receiver = state.receivers.require(&self.name)?.as_ref().clone();
         let receiver = reencrypted(receiver, self, state.entry())?;
 
         state.receivers.insert(receiver);
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -4,7 +4,7 @@
 //! One command deletes a limited batch of accounts, and replies with their number. The caller
 //! repeats the command until no account is left.
 
-use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved, reply};
+use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved};
 
 use super::PeopleHandler;
 use super::end_access::Scope;
@@ -14,9 +14,12 @@ use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::rejection::invalid;
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 impl ReplicatedCommand for ForgetAccounts {
+    type Owner = owner::Session;
+    type Reply = TokensRemoved;
+
     const ACCESS: AccessRule = LockUser::ACCESS;
     const GROWS_STATE: bool = false;
 
@@ -24,7 +27,7 @@ impl ReplicatedCommand for ForgetAccounts {
         Some(format!("users of connector:{}", self.connector_id))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<TokensRemoved, Rejection> {
         state.require(Feature::People)?;
         limits::check_text("connector", &self.connector_id, limits::TEXT_BYTES_MAX)?;
         if state.identity.connectors.get(&self.connector_id).is_some() {
@@ -33,7 +36,7 @@ impl ReplicatedCommand for ForgetAccounts {
 
         let batch = next_batch(state, &self.connector_id, caller);
         if batch.is_empty() {
-            return Ok(reply::Kind::TokensRemoved(TokensRemoved::default()));
+            return Ok(TokensRemoved::default());
         }
 
         // One `User` stands for all people in the batch, so that their access ends in one pass.
@@ -50,7 +53,7 @@ impl ReplicatedCommand for ForgetAccounts {
         }
         // In the reply to this command, `number` counts accounts, not tokens.
         let number = u64::try_from(users.accounts.len()).unwrap_or(u64::MAX);
-        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
+        Ok(TokensRemoved { number, ..TokensRemoved::default() })
     }
 }
 

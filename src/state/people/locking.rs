@@ -3,9 +3,7 @@
 //!
 //! A *person* is a [`User`]: all accounts and principals that belong to one human.
 
-use muster_log::{
-    EnrollmentToken, FleetEventKind, LockApplied, LockUser, Rejection, UserLock, reply,
-};
+use muster_log::{EnrollmentToken, FleetEventKind, LockApplied, LockUser, Rejection, UserLock};
 use muster_pachyderm::auth_v2::Permission;
 
 use super::end_access::Scope;
@@ -23,9 +21,12 @@ use crate::management::require_management;
 use crate::names::NoteRule;
 use crate::rejection::invalid;
 use crate::time::TICK;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 impl ReplicatedCommand for LockUser {
+    type Owner = owner::Session;
+    type Reply = LockApplied;
+
     const ACCESS: AccessRule =
         AccessRule::PermissionIfAuthOn(Permission::ClusterAuthRevokeUserTokens);
     /// Revoking access must also work when a disk is nearly full.
@@ -48,7 +49,7 @@ impl ReplicatedCommand for LockUser {
         NoteRule::of(state).check("reason", &self.reason)
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<LockApplied, Rejection> {
         require_management(state)?;
         check_user(&self.user)?;
         limits::check_text("reason", &self.reason, limits::NOTE_BYTES_MAX)?;
@@ -76,7 +77,7 @@ impl ReplicatedCommand for LockUser {
         state.management.orphaned_locks.remove(&UserName::folded(&self.user));
 
         let applied = state.people_handler().enforce_lock(lock, person);
-        Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..applied }))
+        Ok(LockApplied { was_locked, ..applied })
     }
 }
 

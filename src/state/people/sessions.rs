@@ -1,6 +1,6 @@
 //! Ends browser sessions: on request, or because newer ones displace them.
 
-use muster_log::{Account, BrowserSession, EndSessions, Rejection, SessionsEnded, reply};
+use muster_log::{Account, BrowserSession, EndSessions, Rejection, SessionsEnded};
 use muster_pachyderm::auth_v2::Permission;
 
 use super::PeopleHandler;
@@ -14,7 +14,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::table::Row;
 use crate::level::Feature;
 use crate::time::TICK;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl PeopleHandler<'_> {
     /// Stores the session of a login. The sessions that it displaces end as with a logout.
@@ -58,6 +58,9 @@ impl PeopleHandler<'_> {
 /// Ends single sessions, or all sessions of a user. The command is sent for an administrator, or by
 /// the server for a user who signs out.
 impl ReplicatedCommand for EndSessions {
+    type Owner = owner::Identity;
+    type Reply = SessionsEnded;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
     /// A user needs no role to sign out, so the audit log aggregates frequent logouts.
@@ -88,14 +91,14 @@ impl ReplicatedCommand for EndSessions {
         has_ended_session || !self.user.is_empty()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<SessionsEnded, Rejection> {
         state.require(Feature::SignInRecords)?;
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         if self.ids.len() > limits::SESSIONS_ENDED_AT_ONCE_MAX {
             return Err(rejection::too_many("sessions", limits::SESSIONS_ENDED_AT_ONCE_MAX));
         }
 
-        Ok(reply::Kind::SessionsEnded(end_named_sessions(self, state)))
+        Ok(end_named_sessions(self, state))
     }
 }
 

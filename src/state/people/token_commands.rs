@@ -1,6 +1,6 @@
 //! The commands for tokens of this server that must respect the other access of their user.
 
-use muster_log::{Rejection, RejectionKind, RestoreToken, RevokeTokensOf, TokensRemoved, reply};
+use muster_log::{Rejection, RejectionKind, RestoreToken, RevokeTokensOf, TokensRemoved};
 use muster_pachyderm::auth_v2::Permission;
 
 use super::end_access::Scope;
@@ -8,14 +8,17 @@ use crate::access::AccessRule;
 use crate::auth::principal::{self, Principal};
 use crate::auth::token_commands::deleted_at_once;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::earlier_levels::people::level3::end_logins_at_level_3;
 use crate::level::Feature;
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::{LogTime, State, limits, owner, rejection, secret};
 
 /// Revokes all tokens of one subject with one entry. Further entries may be needed to delete them.
 /// A user also loses everything that could be exchanged for a new token.
 impl ReplicatedCommand for RevokeTokensOf {
+    type Owner = owner::Session;
+    type Reply = TokensRemoved;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
 
@@ -23,7 +26,7 @@ impl ReplicatedCommand for RevokeTokensOf {
         Some(format!("token of {}", self.subject))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokensRemoved, Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         limits::check_text("username", &self.subject, limits::PRINCIPAL_BYTES_MAX)?;
@@ -35,7 +38,7 @@ impl ReplicatedCommand for RevokeTokensOf {
             auth.tokens.revoke_subject(&self.subject, entry.index, deleted_at_once(self.at_once));
         let mut removed = end_logins(state, &self.subject);
         removed.number += number;
-        Ok(reply::Kind::TokensRemoved(removed))
+        Ok(removed)
     }
 }
 
@@ -56,13 +59,16 @@ fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
 /// Restores a token from a backup with its original expiry. Rejects expired, revoked and existing
 /// tokens.
 impl ReplicatedCommand for RestoreToken {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRestoreToken);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("token of {}", self.subject))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         auth.require_on()?;
@@ -76,6 +82,6 @@ impl ReplicatedCommand for RestoreToken {
         state.management.locks().require_unlocked(&self.subject)?;
 
         auth.tokens.insert(digest, &self.subject, expires, entry.index);
-        Ok(DONE)
+        Ok(())
     }
 }

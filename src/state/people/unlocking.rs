@@ -6,23 +6,24 @@
 
 use std::collections::BTreeMap;
 
-use muster_log::{
-    FleetEventKind, LockUser, Rejection, ReleaseFromLock, UnlockUser, UserLock, reply,
-};
+use muster_log::{FleetEventKind, LockUser, Rejection, ReleaseFromLock, UnlockUser, UserLock};
 
 use super::{People, PeopleHandler};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::{UserName, check_user};
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
 use crate::management::require_management;
 use crate::rejection::invalid;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 impl ReplicatedCommand for UnlockUser {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = LockUser::ACCESS;
     const GROWS_STATE: bool = false;
 
@@ -34,7 +35,7 @@ impl ReplicatedCommand for UnlockUser {
         !before.people().locks_to_end(&self.user).is_empty()
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         check_user(&self.user)?;
 
@@ -56,7 +57,7 @@ impl ReplicatedCommand for UnlockUser {
             state.people_handler().end_lock(lock);
         }
         state.management.orphaned_locks.remove(&UserName::folded(&self.user));
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -208,6 +209,9 @@ impl<'a> People<'a> {
 }
 
 impl ReplicatedCommand for ReleaseFromLock {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = LockUser::ACCESS;
     const GROWS_STATE: bool = false;
 
@@ -219,7 +223,7 @@ impl ReplicatedCommand for ReleaseFromLock {
         if self.account.is_empty() { None } else { Some(format!("account {}", self.account)) }
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::People)?;
         check_user(&self.user)?;
         limits::check_text("account", &self.account, limits::TEXT_BYTES_MAX)?;
@@ -229,6 +233,6 @@ impl ReplicatedCommand for ReleaseFromLock {
         } else {
             state.people_handler().release_account(&self.user, &self.account)?;
         }
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -3,23 +3,24 @@
 
 use std::time::Duration;
 
-use muster_log::{
-    FinishLogin, GroupsClaim, IssueUserToken, Rejection, RejectionKind, TokenIssued, reply,
-};
+use muster_log::{FinishLogin, GroupsClaim, IssueUserToken, Rejection, RejectionKind, TokenIssued};
 
 use crate::access::AccessRule;
 use crate::auth::logins::LoginProgress;
 use crate::auth::principal::{self, Principal};
 use crate::auth::user_name::UserName;
 use crate::auth::{AuthState, groups};
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::earlier_levels::auth::update_groups_at_level_3;
 use crate::level::Feature;
 use crate::secret::{self, Digest};
-use crate::{LogTime, State, rejection};
+use crate::{LogTime, State, owner, rejection};
 
 /// Issues a token for a user whom the server has authenticated. Each login gives one token.
 impl ReplicatedCommand for IssueUserToken {
+    type Owner = owner::Session;
+    type Reply = TokenIssued;
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const NEEDS_ROLE: bool = false;
 
@@ -31,7 +32,7 @@ impl ReplicatedCommand for IssueUserToken {
         Some(self.subject.clone())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokenIssued, Rejection> {
         state.auth.require_on()?;
         check_is_user(&self.subject)?;
         check_not_revoked(self, state)?;
@@ -61,10 +62,8 @@ impl ReplicatedCommand for IssueUserToken {
         if let Some(digest) = &login {
             state.auth.logins.remove(digest);
         }
-        Ok(reply::Kind::TokenIssued(
-            TokenIssued { subject: self.subject.clone(), ..TokenIssued::default() }
-                .with_expires(expires),
-        ))
+        Ok(TokenIssued { subject: self.subject.clone(), ..TokenIssued::default() }
+            .with_expires(expires))
     }
 }
 
@@ -138,13 +137,16 @@ fn groups_of_login(
 
 /// Stores the provider's response. Only the first response of a login has an effect.
 impl ReplicatedCommand for FinishLogin {
+    type Owner = owner::Session;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let now = state.time;
         let logins = &mut state.auth.logins;
         let digest = secret::read("login_digest", &self.login_digest)?;
@@ -169,6 +171,6 @@ impl ReplicatedCommand for FinishLogin {
             login.progress = progress;
             logins.unfinished.remove(&login.address, login.expires, digest);
         }
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use muster_log::{BootstrapIdentity, DeleteIdentity, Rejection, reply};
+use muster_log::{BootstrapIdentity, DeleteIdentity, Rejection};
 use muster_pachyderm::auth_v2::Permission;
 
-use crate::State;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::directory::Directories;
 use crate::identity::{IdentityState, config};
 use crate::level::Feature;
+use crate::{State, owner};
 
 /// Deletes the whole state of the identity provider.
 impl ReplicatedCommand for DeleteIdentity {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterDeleteAll);
     const GROWS_STATE: bool = false;
 
@@ -27,24 +30,27 @@ impl ReplicatedCommand for DeleteIdentity {
         identity.config.is_some() || !identity.connectors.is_empty() || !identity.clients.is_empty()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.identity = IdentityState::default();
         state.directories = Directories::default();
         state.management.clusters.unlink_all();
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Applies the configuration from the environment in one entry, so that no login fails meanwhile.
 /// Idempotent: each replica does this at every start.
 impl ReplicatedCommand for BootstrapIdentity {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("identity provider".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let identity = &state.identity;
         if let Some(config) = &self.config {
             config::check(config)?;
@@ -75,6 +81,6 @@ impl ReplicatedCommand for BootstrapIdentity {
         if state.has(Feature::Accounts) {
             state.login_handler().end_logins_without_client_or_connector();
         }
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -1,13 +1,11 @@
 //! The commands that create and delete OIDC clients.
 
-use muster_log::{
-    ClientCreated, CreateClient, DeleteClient, OidcClient, Rejection, RejectionKind, reply,
-};
+use muster_log::{ClientCreated, CreateClient, DeleteClient, OidcClient, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::earlier_levels::provider::{
     finish_client_deletion_at_level_3, repeated_client_at_level_2,
 };
@@ -15,7 +13,7 @@ use crate::identity::client_owners::new_owner;
 use crate::identity::clients::{describe, require, validated};
 use crate::level::Feature;
 use crate::names::check_visible;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// Checks a creation, and returns the new client, or the existing one if the creation is repeated.
 fn client_to_store(command: &CreateClient, state: &State) -> Result<OidcClient, Rejection> {
@@ -55,6 +53,9 @@ fn after_repetition(
 
 /// Adds a client with an unused ID. After a repeated creation, the client keeps its secret.
 impl ReplicatedCommand for CreateClient {
+    type Owner = owner::Identity;
+    type Reply = ClientCreated;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateOidcClient);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -72,17 +73,20 @@ impl ReplicatedCommand for CreateClient {
         before.identity.clients.get(id) != after.identity.clients.get(id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<ClientCreated, Rejection> {
         let client = client_to_store(self, state)?;
 
         let secret_sealed = client.secret_sealed.clone();
         state.login_handler().free_client_id(&client.id);
         state.identity.clients.set(client);
-        Ok(reply::Kind::ClientCreated(ClientCreated { secret_sealed }))
+        Ok(ClientCreated { secret_sealed })
     }
 }
 
 impl ReplicatedCommand for DeleteClient {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityDeleteOidcClient);
     const GROWS_STATE: bool = false;
 
@@ -90,7 +94,7 @@ impl ReplicatedCommand for DeleteClient {
         Some(describe(&self.id))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let clients = &mut state.identity.clients;
         require(clients, &self.id)?;
 
@@ -98,11 +102,12 @@ impl ReplicatedCommand for DeleteClient {
         clients.public.remove(self.id.as_str());
 
         if !state.has(Feature::Conditions) {
-            return Ok(finish_client_deletion_at_level_3(state, &self.id));
+            finish_client_deletion_at_level_3(state, &self.id);
+            return Ok(());
         }
         // The ID stays linked to its cluster, because Pachyderm's chart deletes and creates the
         // client at each start of pachd.
         state.login_handler().end_logins_without_client_or_connector();
-        Ok(DONE)
+        Ok(())
     }
 }

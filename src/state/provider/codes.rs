@@ -1,20 +1,23 @@
 //! The command that completes a login with an authorization code.
 
-use muster_log::{CodeRecord, Grant, IssueCode, Rejection, RejectionKind, reply};
+use muster_log::{CodeRecord, Grant, IssueCode, Rejection, RejectionKind};
 
 use super::claims::ClaimsSource;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::codes::{check, is_redeemable};
 use crate::identity::grants::{grant_id_of, grant_invalid, user_of};
 use crate::level::Feature;
-use crate::{LogTime, State, rejection, secret};
+use crate::{LogTime, State, owner, rejection, secret};
 
 /// Issues a code for a login. Until the code is redeemed, a retry of the command succeeds and
 /// changes nothing.
 impl ReplicatedCommand for IssueCode {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// A user needs no role to log in, so the audit log aggregates frequent logins.
     const NEEDS_ROLE: bool = false;
@@ -38,7 +41,7 @@ impl ReplicatedCommand for IssueCode {
         self.grant.as_ref().map(user_of)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         if self.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty()) {
             state.require(Feature::SignInRecords)?;
         }
@@ -61,7 +64,7 @@ impl ReplicatedCommand for IssueCode {
 
         if let Some(known) = identity.codes.get(&digest) {
             let is_retry = is_redeemable(known, now) && is_same_login(known, self);
-            return if is_retry { Ok(DONE) } else { Err(grant_invalid("login")) };
+            return if is_retry { Ok(()) } else { Err(grant_invalid("login")) };
         }
         check_device_login(self, state)?;
 
@@ -83,7 +86,7 @@ impl ReplicatedCommand for IssueCode {
         state.identity.sign_ins.device_logins.remove(&self.user_code);
         state.identity.clients.record_login(&grant.client_id);
         state.people_handler().record_user_at_level_4(&grant, source);
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -1,16 +1,16 @@
 //! The commands that create, change and delete connectors.
 
 use muster_log::{
-    Connector, CreateConnector, DeleteConnector, Rejection, RejectionKind, UpdateConnector, reply,
+    Connector, CreateConnector, DeleteConnector, Rejection, RejectionKind, UpdateConnector,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::connectors::{check, check_capacity};
 use crate::names::check_visible;
-use crate::{State, rejection};
+use crate::{State, owner, rejection};
 
 fn describe(id: &str) -> String {
     format!("connector:{id}")
@@ -24,6 +24,9 @@ fn validated(connector: Option<&Connector>) -> Result<&Connector, Rejection> {
 }
 
 impl ReplicatedCommand for CreateConnector {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateIdp);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -36,7 +39,7 @@ impl ReplicatedCommand for CreateConnector {
         check_visible("name", &connector.name)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let connectors = &state.identity.connectors;
         let connector = validated(self.connector.as_ref())?;
         if connectors.get(&connector.id).is_some() {
@@ -46,12 +49,15 @@ impl ReplicatedCommand for CreateConnector {
 
         state.login_handler().free_connector_id(&connector.id);
         state.identity.connectors.set(connector.clone());
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Replaces a connector with its next version. Of two concurrent updates, the second is rejected.
 impl ReplicatedCommand for UpdateConnector {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -66,17 +72,20 @@ impl ReplicatedCommand for UpdateConnector {
         self.connector.as_ref().map_or(Ok(()), |it| check_visible("name", &it.name))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let connectors = &mut state.identity.connectors;
         let connector = validated(self.connector.as_ref())?;
         connectors.require_version(&connector.id, connector.version)?;
 
         connectors.set(connector.clone());
-        Ok(DONE)
+        Ok(())
     }
 }
 
 impl ReplicatedCommand for DeleteConnector {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityDeleteIdp);
     const GROWS_STATE: bool = false;
 
@@ -84,12 +93,12 @@ impl ReplicatedCommand for DeleteConnector {
         Some(describe(&self.id))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let connectors = &mut state.identity.connectors;
         connectors.require(&self.id)?;
 
         connectors.by_id.remove(self.id.as_str());
         state.login_handler().end_logins_without_client_or_connector();
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_log::{
-    CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, LeaseRefresh, RedeemCode,
-    RefreshGrant, RefreshRecord, Rejection, RejectionKind, reply,
+    CodeRecord, EndGrant, ForgetGrants, Grant, Granted, LeaseRefresh, RedeemCode, RefreshGrant,
+    RefreshRecord, Rejection, RejectionKind,
 };
 
 use super::claims::ClaimsSource;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::grants::{ID_BYTES, grant_id_of, grant_invalid, user_of};
 use crate::identity::{clients, codes};
 use crate::level::Feature;
 use crate::secret::{self, Digest};
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// The user of a code or refresh token, if it was issued to this client.
 fn audited_user_of(state: &State, grant: &Grant, client: &str) -> Option<String> {
@@ -39,6 +39,9 @@ fn audited_user_of(state: &State, grant: &Grant, client: &str) -> Option<String>
 /// Exchanges an authorization code for a grant. A code that is used again by another request may
 /// have been stolen, so its grant is revoked (RFC 6749, 4.1.2).
 impl ReplicatedCommand for RedeemCode {
+    type Owner = owner::Identity;
+    type Reply = Option<Granted>;
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -51,7 +54,7 @@ impl ReplicatedCommand for RedeemCode {
         audited_user_of(state, grant, &self.client_id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<Option<Granted>, Rejection> {
         let now = state.time;
         let digest = secret::read("code_digest", &self.code_digest)?;
         let id = grant_id_of(&digest);
@@ -67,10 +70,10 @@ impl ReplicatedCommand for RedeemCode {
         if is_redeemed {
             let is_retry = code.attempt == self.attempt;
             if is_retry {
-                return Ok(record_token_and_reply(state, &code, id));
+                return Ok(Some(record_token_and_reply(state, &code, id)));
             }
             state.identity.revoke_grant(&id, now);
-            return Ok(reply::Kind::GrantEnded(GrantEnded {}));
+            return Ok(None);
         }
         check_first_use(self, state, &code, &id)?;
 
@@ -82,7 +85,7 @@ impl ReplicatedCommand for RedeemCode {
             CodeRecord { attempt: self.attempt.clone(), has_refresh, ..code }.with_redeemed(now);
         let reply = record_token_and_reply(state, &code, id);
         state.identity.codes.set(digest, code);
-        Ok(reply)
+        Ok(Some(reply))
     }
 }
 
@@ -165,17 +168,20 @@ fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
 
 /// Records that an ID token will be signed for the code. Returns the reply from which the proposing
 /// replica makes the tokens.
-fn record_token_and_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
+fn record_token_and_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> Granted {
     state.people_handler().record_redeemed_code(code);
     // The first refresh token has generation 1, and 0 means that there is none.
     let generation = u64::from(code.has_refresh);
-    reply::Kind::Granted(Granted { grant: code.grant.clone(), grant_id, generation })
+    Granted { grant: code.grant.clone(), grant_id, generation }
 }
 
 /// Rotates a refresh token. For a few seconds the previous token returns the same successor: the
 /// response may have been lost, or two requests were sent concurrently. Later reuse means that the
 /// token may have been stolen, so the grant is revoked.
 impl ReplicatedCommand for RefreshGrant {
+    type Owner = owner::Identity;
+    type Reply = Option<Granted>;
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -188,7 +194,7 @@ impl ReplicatedCommand for RefreshGrant {
         audited_user_of(state, grant, &self.client_id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<Option<Granted>, Rejection> {
         let now = state.time;
         let mut family = family_to_refresh(self, state)?.clone();
         let mut grant = refreshed_grant(self, state, &family)?;
@@ -199,7 +205,7 @@ impl ReplicatedCommand for RefreshGrant {
         let is_token_used = self.generation < family.generation;
         if is_token_used && !is_retry {
             state.identity.revoke_grant(&self.grant_id, now);
-            return Ok(reply::Kind::GrantEnded(GrantEnded {}));
+            return Ok(None);
         }
 
         let has_asked_provider =
@@ -226,7 +232,7 @@ impl ReplicatedCommand for RefreshGrant {
         }
 
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
-        Ok(reply::Kind::Granted(reply))
+        Ok(Some(reply))
     }
 }
 
@@ -279,6 +285,9 @@ fn refreshed_grant(
 /// refresh. A provider may accept each of its own refresh tokens only once, and end the login at a
 /// second use.
 impl ReplicatedCommand for LeaseRefresh {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     /// The refresh is audited later, by `RefreshGrant`.
@@ -286,7 +295,7 @@ impl ReplicatedCommand for LeaseRefresh {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Accounts)?;
         limits::check_size("attempt", self.attempt.len(), ID_BYTES)?;
 
@@ -310,12 +319,15 @@ impl ReplicatedCommand for LeaseRefresh {
             family.set_lease_ends(now + limits::REFRESH_LEASE);
         }
         families.set(family);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Revokes a client's grant: its refresh tokens, and its access tokens for requests to this server.
 impl ReplicatedCommand for EndGrant {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
@@ -334,7 +346,7 @@ impl ReplicatedCommand for EndGrant {
         !before.identity.revoked_grants.contains(&self.grant_id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let now = state.time;
         let identity = &mut state.identity;
         let grant =
@@ -344,13 +356,16 @@ impl ReplicatedCommand for EndGrant {
         if grant.is_none_or(|grant| grant.client_id == self.client_id) {
             identity.revoke_grant(&self.grant_id, now);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// Deletes expired codes, refresh tokens, revoked grants, retired keys and records of logins, and
 /// ends a batch of the logins of deleted clients and connectors.
 impl ReplicatedCommand for ForgetGrants {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -359,13 +374,13 @@ impl ReplicatedCommand for ForgetGrants {
         Some("grants that are over".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.identity.delete_expired(state.time);
         state.login_handler().end_batch_of_orphans();
         // These notices were delivered, or their applications no longer want them.
         for id in &self.logout_notices {
             state.identity.sign_ins.logout_notices.remove(id);
         }
-        Ok(DONE)
+        Ok(())
     }
 }

@@ -1,22 +1,25 @@
 //! The command that records a refused login.
 
-use muster_log::{Account, RecordRefusal, Rejection, reply};
+use muster_log::{Account, RecordRefusal, Rejection};
 use prost::Message as _;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::texts::sanitized;
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 /// Records that the identity provider, the connector's restrictions or a lock has refused a user.
 ///
 /// The browser sessions of the account expire. Its refresh tokens are kept, and work again once the
 /// provider accepts the user: otherwise a short misconfiguration would sign all users out.
 impl ReplicatedCommand for RecordRefusal {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     /// A user without any role can cause a refusal.
@@ -38,7 +41,7 @@ impl ReplicatedCommand for RecordRefusal {
         Some(UserName::of_address(&self.email).principal().to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Accounts)?;
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
@@ -63,6 +66,6 @@ impl ReplicatedCommand for RecordRefusal {
             account.refusal_reason = sanitized(&self.reason, limits::NOTE_BYTES_MAX);
             state.identity.sign_ins.accounts.set(Account { is_refused: true, ..account });
         }
-        Ok(DONE)
+        Ok(())
     }
 }

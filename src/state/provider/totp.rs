@@ -13,7 +13,7 @@ use std::time::Duration;
 use muster_log::command::Kind;
 use muster_log::{
     Command, EnrollTotp, Grant, Person, RecordTotpAttempt, ReencryptTotp, Rejection, RejectionKind,
-    ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment, reply,
+    ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -21,7 +21,7 @@ use super::codes::check_not_locked;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{current_address, has_given_up};
 use crate::identity::codes;
@@ -29,7 +29,7 @@ use crate::identity::grants::{grant_invalid, user_of};
 use crate::level::Feature;
 use crate::people::People;
 use crate::people::end_access::Scope;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 /// This many wrong codes in a row cause the first block. Each further one doubles its length.
 const WRONG_CODES_MAX: u32 = 5;
@@ -109,6 +109,9 @@ fn user_of_attempt(attempt: Option<&TotpAttempt>) -> Option<String> {
 }
 
 impl ReplicatedCommand for EnrollTotp {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -119,12 +122,12 @@ impl ReplicatedCommand for EnrollTotp {
         user_of_attempt(self.attempt.as_ref())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let attempt = CheckedAttempt::new(state, self.attempt.as_ref())?;
         limits::check_encrypted("secret", &self.secret_sealed, limits::TEXT_BYTES_MAX)?;
         if let Some(existing) = attempt.enrollment(state) {
             let is_retry = existing.id == attempt.login_id;
-            return if is_retry { Ok(DONE) } else { Err(grant_invalid("login")) };
+            return if is_retry { Ok(()) } else { Err(grant_invalid("login")) };
         }
         let table = &mut state.identity.sign_ins.totp;
         // One login could otherwise replace the enrollment that it has made for another user.
@@ -145,12 +148,15 @@ impl ReplicatedCommand for EnrollTotp {
         attempt.use_code(&mut enrollment, step)?;
 
         table.set(enrollment);
-        Ok(DONE)
+        Ok(())
     }
 }
 
 /// During a block, correct and wrong codes get the same rejection, so that guessing learns nothing.
 impl ReplicatedCommand for RecordTotpAttempt {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
@@ -165,7 +171,7 @@ impl ReplicatedCommand for RecordTotpAttempt {
         user_of_attempt(self.attempt.as_ref())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let attempt = CheckedAttempt::new(state, self.attempt.as_ref())?;
         let stored = attempt.enrollment(state).filter(|it| it.id == self.enrollment_id);
         let mut enrollment = stored.ok_or_else(|| grant_invalid("login"))?.clone();
@@ -178,7 +184,7 @@ impl ReplicatedCommand for RecordTotpAttempt {
         }
 
         state.identity.sign_ins.totp.set(enrollment);
-        Ok(DONE)
+        Ok(())
     }
 }
 
@@ -209,6 +215,9 @@ impl<'a> People<'a> {
 }
 
 impl ReplicatedCommand for ResetTotp {
+    type Owner = owner::Identity;
+    type Reply = SessionsEnded;
+
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
 
@@ -216,7 +225,7 @@ impl ReplicatedCommand for ResetTotp {
         Some(format!("authenticator app of {}", self.user))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<SessionsEnded, Rejection> {
         state.require(Feature::OneTimeCodes)?;
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         let person = state.people().find_person(&self.user)?;
@@ -231,15 +240,18 @@ impl ReplicatedCommand for ResetTotp {
             state.identity.sign_ins.totp.remove(id);
         }
         let ended = state.people_handler().end_access(Scope::AllSessions(&person));
-        Ok(reply::Kind::SessionsEnded(SessionsEnded {
+        Ok(SessionsEnded {
             number: ended.sessions,
             tokens: ended.tokens,
             refresh_tokens: ended.refresh_tokens,
-        }))
+        })
     }
 }
 
 impl ReplicatedCommand for ReencryptTotp {
+    type Owner = owner::Identity;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -247,7 +259,7 @@ impl ReplicatedCommand for ReencryptTotp {
         Some("keys of authenticator apps".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::OneTimeCodes)?;
         for new in &self.enrollments {
             limits::check_encrypted("secret", &new.secret_sealed, limits::TEXT_BYTES_MAX)?;
@@ -259,6 +271,6 @@ impl ReplicatedCommand for ReencryptTotp {
                 table.set(TotpEnrollment { secret_sealed: new.secret_sealed.clone(), ..stored });
             }
         }
-        Ok(DONE)
+        Ok(())
     }
 }

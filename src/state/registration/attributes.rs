@@ -5,19 +5,22 @@
 
 use std::sync::Arc;
 
-use muster_log::{Rejection, RejectionKind, SetClusterAttributes, reply};
+use muster_log::{Rejection, RejectionKind, SetClusterAttributes};
 
 use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::{AttributeChange, describe_change};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::cluster_unknown;
 use crate::names::{NoteRule, check_visible};
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// Changes attributes of clusters; all of them must exist.
 impl ReplicatedCommand for SetClusterAttributes {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
 
     fn access(&self) -> AccessRule {
@@ -65,7 +68,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         self.clusters.iter().try_for_each(|id| check_visible("id", id))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::limit_exceeded(
                 RejectionKind::CommandTooLarge,
@@ -84,7 +87,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         if changes_policies {
             state.management.next_revision(state.time);
         }
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {

@@ -3,20 +3,20 @@
 use muster_log::command::Kind;
 use muster_log::{
     AddCluster, Command, DeleteCluster, Rejection, RejectionKind, RemoveLicenseAndClusters,
-    UpdateCluster, reply,
+    UpdateCluster,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::command::{ReplicatedCommand, changed_fields};
 use crate::fleet::secrets::NO_SECRET;
 use crate::fleet::{Cluster, OWN_ID, SharedCluster, cluster_unknown, count_licensed_clusters};
 use crate::level::{AppliedEntry, Feature};
 use crate::names::check_visible;
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl State {
     /// For a repeated request with a generated secret: stores the new secret, which is the one in
@@ -47,6 +47,9 @@ impl State {
 
 /// Registers a cluster. Requires an active license and an unused ID.
 impl ReplicatedCommand for AddCluster {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseAddCluster);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -60,10 +63,10 @@ impl ReplicatedCommand for AddCluster {
         check_visible("cluster_deployment_id", &self.cluster_deployment_id)
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         if state.is_repeated_own_registration(self) {
             state.repeat_own_registration(self)?;
-            return Ok(DONE);
+            return Ok(());
         }
 
         let State { fleet, licensing, enterprise, time, .. } = &*state;
@@ -88,7 +91,7 @@ impl ReplicatedCommand for AddCluster {
             cluster.set_agent_secret(secret);
         }
         state.monitor().register(&self.id, cluster, caller);
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -126,6 +129,9 @@ fn check_addresses(address: &str, user_address: &str, deployment: &str) -> Resul
 
 /// Changes the given fields of a registered cluster. An unknown ID is an error.
 impl ReplicatedCommand for UpdateCluster {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
 
     fn audited_resource(&self, state: &State) -> Option<String> {
@@ -158,7 +164,7 @@ impl ReplicatedCommand for UpdateCluster {
         check_visible("cluster_deployment_id", &self.cluster_deployment_id)
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let has_no_field = self.address.is_empty()
             && self.user_address.is_empty()
             && self.cluster_deployment_id.is_empty()
@@ -198,7 +204,7 @@ impl ReplicatedCommand for UpdateCluster {
             caller.name(),
             &change.unwrap_or_default(),
         );
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -224,6 +230,9 @@ fn update_secret(
 }
 
 impl ReplicatedCommand for DeleteCluster {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseDeleteCluster);
     const GROWS_STATE: bool = false;
 
@@ -231,12 +240,12 @@ impl ReplicatedCommand for DeleteCluster {
         Some(format!("cluster:{}", self.id))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.management.check_removal_of_agent(&state.auth, caller, &self.id)?;
 
         state.monitor().delete(&self.id, caller);
         state.agent_handler().remove_managed(&self.id);
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -245,6 +254,9 @@ impl ReplicatedCommand for DeleteCluster {
 }
 
 impl ReplicatedCommand for RemoveLicenseAndClusters {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterDeleteAll);
     const GROWS_STATE: bool = false;
 
@@ -252,13 +264,13 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
         Some("license, fleet".to_owned())
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.licensing.remove();
         state.monitor().delete_all(caller);
         for row in state.management.clusters.clone().iter() {
             state.agent_handler().remove_managed(&row.id);
         }
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, _: &State) -> bool {

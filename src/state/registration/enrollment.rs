@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use muster_log::{
     AddCluster, CreateClient, EnrollCluster, EnrollmentToken, OidcClient, Rejection, RejectionKind,
-    SetClusterAttributes, Texts, UpdateClient, UpdateCluster, reply,
+    SetClusterAttributes, Texts, UpdateClient, UpdateCluster,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::{AttributeChange, describe_change};
 use crate::fleet::health::protection;
 use crate::fleet::{Cluster, cluster_unknown};
@@ -30,7 +30,7 @@ use crate::management::{require_management, sorted_distinct};
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
 use crate::secret::{self, Digest};
-use crate::{State, limits};
+use crate::{State, limits, owner};
 
 /// How long the replaced secret of a client stays valid, so that logins work until pachd has the
 /// new secret.
@@ -40,6 +40,9 @@ const PREVIOUS_SECRET_SECONDS: u64 = 60 * 60;
 const HANDOVER_SECONDS: u64 = 5;
 
 impl ReplicatedCommand for EnrollCluster {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// The holder of an enrollment token needs no role, nor does an agent. `execute` checks their
     /// secrets.
     const ACCESS: AccessRule = AccessRule::Open;
@@ -80,7 +83,7 @@ impl ReplicatedCommand for EnrollCluster {
                 .any(|client| old_clients.get(&client.id) != new_clients.get(&client.id))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         let enrollment = new_enrollment(self, state, caller)?;
 
@@ -97,7 +100,7 @@ impl ReplicatedCommand for EnrollCluster {
         enrollment.link_clients(state, &mut next)?;
 
         *state = next;
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use muster_log::{
     ActivateEnterprise, Beat, BeatOutcome, BootstrapEnterprise, DeactivateEnterprise,
-    EnterpriseState, HeartbeatEnterprise, License, Rejection, RejectionKind, reply,
+    EnterpriseState, HeartbeatEnterprise, License, Rejection, RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -15,13 +15,13 @@ use super::license::validated;
 use super::own_entry::upsert;
 use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::enterprise::LicenseRegistration;
 use crate::fleet::attributes::check_heartbeat;
 use crate::license::StoredLicense;
 use crate::quarantine::Quarantine;
 use crate::time::LogTime;
-use crate::{State, limits, rejection, secret};
+use crate::{State, limits, owner, rejection, secret};
 
 impl State {
     /// The server's own heartbeat, with its auth state.
@@ -45,13 +45,16 @@ impl State {
 /// Sends a first heartbeat with the given ID and secret, and stores the registration if it
 /// succeeds.
 impl ReplicatedCommand for ActivateEnterprise {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseActivate);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let heartbeat = self.beat.as_ref();
         let heartbeat = heartbeat
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "beat"))?;
@@ -74,7 +77,7 @@ impl ReplicatedCommand for ActivateEnterprise {
             license: Some(license),
             secret_sealed: Bytes::new(),
         });
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -83,6 +86,9 @@ impl ReplicatedCommand for ActivateEnterprise {
 }
 
 impl ReplicatedCommand for DeactivateEnterprise {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseDeactivate);
     const GROWS_STATE: bool = false;
 
@@ -90,9 +96,9 @@ impl ReplicatedCommand for DeactivateEnterprise {
         Some("enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.enterprise.registration = None;
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -123,6 +129,9 @@ fn require_license(licensing: &StoredLicense) -> Result<Arc<License>, Rejection>
 /// state as it is, so that deleting the server's own entry by mistake locks no users out. So
 /// does a missing license.
 impl ReplicatedCommand for HeartbeatEnterprise {
+    type Owner = owner::License;
+    type Reply = EnterpriseState;
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseHeartbeat);
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -131,7 +140,7 @@ impl ReplicatedCommand for HeartbeatEnterprise {
         Some("enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<EnterpriseState, Rejection> {
         let registration = state.enterprise.registration();
         let registration =
             registration.ok_or_else(|| rejection::new(RejectionKind::EnterpriseNotActivated))?;
@@ -175,21 +184,24 @@ impl ReplicatedCommand for HeartbeatEnterprise {
     }
 }
 
-fn current_state(state: &State) -> reply::Kind {
+fn current_state(state: &State) -> EnterpriseState {
     let state = state.enterprise.state(state.time).into();
-    reply::Kind::EnterpriseState(EnterpriseState { state })
+    EnterpriseState { state }
 }
 
 /// Applies the license and the server's registration from the environment. Idempotent: each replica
 /// does this at every start. An expired license is stored too.
 impl ReplicatedCommand for BootstrapEnterprise {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("license, enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let license = validated(self.license.as_ref())?;
         let cluster = self.cluster.as_ref();
         let cluster = cluster
@@ -215,6 +227,6 @@ impl ReplicatedCommand for BootstrapEnterprise {
             license: Some(license),
             secret_sealed: Bytes::new(),
         });
-        Ok(DONE)
+        Ok(())
     }
 }

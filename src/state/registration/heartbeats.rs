@@ -2,7 +2,7 @@
 
 use muster_log::{
     Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
-    RejectionKind, reply,
+    RejectionKind,
 };
 
 use crate::access::AccessRule::{self, Open};
@@ -11,11 +11,14 @@ use crate::command::ReplicatedCommand;
 use crate::earlier_levels::registration::note_sender_at_level_2;
 use crate::level::Feature;
 use crate::names::check_visible;
-use crate::{State, limits, rejection, secret};
+use crate::{State, limits, owner, rejection, secret};
 
 /// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
 /// entry. Without a license nothing is recorded.
 impl ReplicatedCommand for RecordHeartbeats {
+    type Owner = owner::Heartbeat;
+    type Reply = HeartbeatsRecorded;
+
     /// Each heartbeat has its own credentials: ID and secret.
     const ACCESS: AccessRule = Open;
     const GROWS_STATE: bool = false;
@@ -24,7 +27,7 @@ impl ReplicatedCommand for RecordHeartbeats {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<HeartbeatsRecorded, Rejection> {
         if self.beats.len() > limits::HEARTBEATS_PER_COMMAND_MAX {
             let limit = u64::try_from(limits::HEARTBEATS_PER_COMMAND_MAX).unwrap_or(u64::MAX);
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
@@ -32,7 +35,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 
         let outcomes = self.beats.iter().map(|it| receive_heartbeat(state, it).into()).collect();
         let license = state.licensing.record().map(|license| license.as_ref().clone());
-        Ok(reply::Kind::HeartbeatsRecorded(HeartbeatsRecorded { outcomes, license }))
+        Ok(HeartbeatsRecorded { outcomes, license })
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use muster_log::{
     ActivateLicense, FleetEvent, FleetEventKind, License, LicenseActivated, Rejection,
-    RejectionKind, reply,
+    RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -12,18 +12,25 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::fleet::OWN_ID;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// Stores a license. The server's own enterprise state changes with this entry, not at the next
 /// heartbeat.
 impl ReplicatedCommand for ActivateLicense {
+    type Owner = owner::License;
+    type Reply = LicenseActivated;
+
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseActivate);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("license".to_owned())
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(
+        &self,
+        state: &mut State,
+        caller: &Principal,
+    ) -> Result<LicenseActivated, Rejection> {
         let license = Arc::new(validated(self.license.as_ref())?);
 
         state.enterprise.update_license(&license);
@@ -43,7 +50,7 @@ impl ReplicatedCommand for ActivateLicense {
                 ..FleetEvent::default()
             },
         );
-        Ok(reply::Kind::LicenseActivated(LicenseActivated { expires }))
+        Ok(LicenseActivated { expires })
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {

@@ -7,26 +7,29 @@ use std::sync::Arc;
 
 use muster_log::{
     EnterpriseState, JoinLicenseServer, LicenseServerTie, Rejection, RejectionKind,
-    TakeLicenseServerAnswer, reply,
+    TakeLicenseServerAnswer,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::enterprise::LicenseRegistration;
 use crate::secret::{self, Digest};
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// Stores the registration after the license server has accepted it and sent its license.
 impl ReplicatedCommand for JoinLicenseServer {
+    type Owner = owner::License;
+    type Reply = ();
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseActivate);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let (link, secret) = validated(self.tie.as_ref())?;
         let license = super::license::validated(self.license.as_ref())?;
         if self.secret_sealed.is_empty() {
@@ -44,7 +47,7 @@ impl ReplicatedCommand for JoinLicenseServer {
             license: Some(Arc::new(license)),
             secret_sealed: self.secret_sealed.clone(),
         });
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -54,6 +57,9 @@ impl ReplicatedCommand for JoinLicenseServer {
 
 /// Applies a heartbeat response, unless the registration has changed since.
 impl ReplicatedCommand for TakeLicenseServerAnswer {
+    type Owner = owner::License;
+    type Reply = EnterpriseState;
+
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseHeartbeat);
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
@@ -62,7 +68,7 @@ impl ReplicatedCommand for TakeLicenseServerAnswer {
         Some("enterprise".to_owned())
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<EnterpriseState, Rejection> {
         let (link, secret) = validated(self.tie.as_ref())?;
         let license =
             self.license.is_some().then(|| super::license::validated(self.license.as_ref()));
@@ -81,7 +87,7 @@ impl ReplicatedCommand for TakeLicenseServerAnswer {
             registration.license = license;
         }
         let state = state.enterprise.state(state.time).into();
-        Ok(reply::Kind::EnterpriseState(EnterpriseState { state }))
+        Ok(EnterpriseState { state })
     }
 }
 

@@ -1,16 +1,19 @@
 //! The command with which an agent submits the new secrets of a rotation.
 
-use muster_log::{Rejection, RejectionKind, SubmitSecrets, UpdateClient, UpdateCluster, reply};
+use muster_log::{Rejection, RejectionKind, SubmitSecrets, UpdateClient, UpdateCluster};
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::command::{ReplicatedCommand, changed_fields};
 use crate::management::rotation::agent_name;
 use crate::management::{require_management, sorted_distinct};
 use crate::rejection::{self, invalid};
-use crate::{State, limits, secret};
+use crate::{State, limits, owner, secret};
 
 impl ReplicatedCommand for SubmitSecrets {
+    type Owner = owner::Management;
+    type Reply = ();
+
     /// An agent has neither a token nor a role. `execute` checks the cluster's ID and the agent's
     /// secret instead.
     const ACCESS: AccessRule = AccessRule::Open;
@@ -37,7 +40,7 @@ impl ReplicatedCommand for SubmitSecrets {
             || before.identity.clients.get(client_id) != after.identity.clients.get(client_id)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
         let cluster = state.agents().authenticate_agent(&self.id, &agent_secret)?;
@@ -75,7 +78,7 @@ impl ReplicatedCommand for SubmitSecrets {
 
         next.agent_handler().modify_managed(&self.id, |cluster| cluster.rotation = Some(rotation));
         *state = next;
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -314,7 +314,6 @@ impl Call {
     }
 }
 
-
 /// One of four gRPC services.
 #[derive(Clone)]
 struct Api<const N: usize>(Arc<Mutex<State>>);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_actors::context::ServerContext;
-use muster_actors::management::{RENEWAL_INTERVAL, Renewal};
+use muster_actors::management::{RENEWAL_INTERVAL, Renewal, Report};
 use muster_base::net::rate_limits::AttemptOutcome;
 use muster_log::{AccessPart, Internal, SubmitAccess, SubmitSecrets, SyncRecord};
 use muster_proto::v1::{
@@ -258,7 +258,7 @@ impl AgentService {
         drop(state);
         let turn = timeout_at(call.deadline, self.reports.acquire()).await;
         let _turn = turn.map_err(|_| NotDone::Overloaded)?;
-        self.server.management.send(call, record).await
+        self.server.management.send(call, Report(record)).await
     }
 
     /// Whether the local state has something that the agent has not received. Fails for a wrong secret.

@@ -10,7 +10,8 @@ use muster_proto::v1::{
     SetPolicyRequest,
 };
 use muster_replica::status::{require_feature, required};
-use muster_replica::{Call, CallError, Command};
+use muster_replica::{Call, CallError};
+use muster_state::command::ReplicatedCommand;
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::selector::Selector;
@@ -173,7 +174,7 @@ async fn plan(
     call: &Call,
     state: State,
     name: String,
-    command: impl Command + Send + 'static,
+    command: impl ReplicatedCommand,
 ) -> Result<PolicyPlan, Status> {
     let server = service.server;
     let compare = move |run: &mut DryRun<'_>| {

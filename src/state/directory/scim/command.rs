@@ -6,7 +6,7 @@
 
 use muster_log::{
     Absence, ChangeScimResource, MemberChanges, Rejection, RejectionKind, ScimContent, ScimKind,
-    ScimResource, reply,
+    ScimResource,
 };
 use prost::Message as _;
 
@@ -14,12 +14,15 @@ use super::members::GroupChange;
 use super::{ScimKey, ScimTable, content_of};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::directory::DirectoryView;
 use crate::level::Feature;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, owner, rejection};
 
 impl ReplicatedCommand for ChangeScimResource {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// The command must work when a disk is nearly full, because providers do not repeat a refused
     /// deactivation. The SCIM tables have size limits of their own.
@@ -31,13 +34,13 @@ impl ReplicatedCommand for ChangeScimResource {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::Directories)?;
         state.identity.connectors.require(&self.connector_id)?;
         if self.is_refused {
             state.require(Feature::DirectoryCoverage)?;
             state.directories.of_mut(&self.connector_id).status.set_scim_refused(state.time);
-            return Ok(DONE);
+            return Ok(());
         }
         let stored = check(self, &state.directory_view().scim_table(&self.connector_id))?;
 
@@ -48,7 +51,7 @@ impl ReplicatedCommand for ChangeScimResource {
             // A request that has only read leaves nothing but its time.
             (None, None) => (),
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -1,17 +1,17 @@
 //! Feature level 6 gives accounts to users whom only clusters know, by their addresses alone.
 
-use muster_log::{Account, AccountAddress, AddReportedUsers, Rejection, ReportedUser, reply};
+use muster_log::{Account, AccountAddress, AddReportedUsers, Rejection, ReportedUser};
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::{UserName, check_user};
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::directory::reported_accounts::reported_id;
 use crate::directory::{DirectoryHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 impl DirectoryView<'_> {
     fn lacks_account(self, connector: &str, address: &str) -> bool {
@@ -32,6 +32,9 @@ impl DirectoryView<'_> {
 }
 
 impl ReplicatedCommand for AddReportedUsers {
+    type Owner = owner::Directory;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     /// Leavers must be removed when a disk is nearly full, and the accounts have a limit of their own.
     const GROWS_STATE: bool = false;
@@ -41,7 +44,7 @@ impl ReplicatedCommand for AddReportedUsers {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::DirectoryCoverage)?;
         let connector = self.connector_id.as_str();
         state.identity.connectors.require(connector)?;
@@ -70,7 +73,7 @@ impl ReplicatedCommand for AddReportedUsers {
             state.identity.sign_ins.accounts.set(account.clone());
             state.directory_handler().link_to_scim_user(&account);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

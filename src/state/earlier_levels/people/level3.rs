@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_log::{Grant, Person, RevokeTokensOf, TokensRemoved, reply};
+use muster_log::{Grant, Person, RevokeTokensOf, TokensRemoved};
 
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -109,7 +109,7 @@ impl State {
 
         let revocation =
             RevokeTokensOf { subject: user.to_owned(), at_once: TOKENS_DELETED_PER_SPELLING_MAX };
-        while let Ok(reply::Kind::TokensRemoved(removed)) = revocation.execute(self, caller) {
+        while let Ok(removed) = revocation.execute(self, caller) {
             ended.tokens += removed.number;
             ended.refresh_tokens += removed.refresh_tokens;
             if !removed.more {

@@ -5,7 +5,7 @@
 //! [`super::locks`] explains the terms.
 
 use muster_log::{
-    AccountId, FleetEventKind, Grant, KnownUser, LockApplied, LockUser, Rejection, UserLock, reply,
+    AccountId, FleetEventKind, Grant, KnownUser, LockApplied, LockUser, Rejection, UserLock,
 };
 
 use crate::auth::principal::Principal;
@@ -136,7 +136,7 @@ pub(crate) fn lock(
     command: &LockUser,
     state: &mut State,
     caller: &Principal,
-) -> Result<reply::Kind, Rejection> {
+) -> Result<LockApplied, Rejection> {
     let stored_lock = state.management.locks.get(&command.user).cloned();
     let lock_name = stored_lock
         .as_ref()
@@ -178,7 +178,7 @@ pub(crate) fn lock(
     lock.revision = state.management.next_revision(state.time);
     state.management.locks.set(lock.clone());
     state.management.orphaned_locks.remove(&UserName::folded(&command.user));
-    Ok(reply::Kind::LockApplied(LockApplied {
+    Ok(LockApplied {
         lock: Some(lock),
         was_locked,
         tokens: ended.tokens,
@@ -186,7 +186,7 @@ pub(crate) fn lock(
         sessions: ended.sessions,
         is_known: person.is_known,
         has_withdrawn_keys: ended.has_withdrawn_keys,
-    }))
+    })
 }
 
 fn find_user_to_lock(state: &State, given_name: &str, lock_name: &str) -> User {

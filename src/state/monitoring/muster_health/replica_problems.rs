@@ -2,19 +2,22 @@
 //! their texts, so a new kind of problem needs no feature level.
 
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentKind, LastingProblem, RecordProblems, Rejection, reply,
+    FleetEvent, FleetEventKind, IncidentKind, LastingProblem, RecordProblems, Rejection,
 };
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::incidents::{closure, resolution};
 use crate::level::Feature;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 const KIND: IncidentKind = IncidentKind::ReplicaProblem;
 
 impl ReplicatedCommand for RecordProblems {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -22,7 +25,7 @@ impl ReplicatedCommand for RecordProblems {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::ReplicaProblems)?;
         if self.lasting.len() > limits::INCIDENTS_PER_COMMAND_MAX {
             return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
@@ -49,7 +52,7 @@ impl ReplicatedCommand for RecordProblems {
         for problem in &self.lasting {
             handler.raise(KIND, &problem.subject, opening(problem), None);
         }
-        Ok(DONE)
+        Ok(())
     }
 }
 

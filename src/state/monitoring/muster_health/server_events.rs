@@ -1,18 +1,17 @@
 //! What replicas report about their backups, certificates and audit files.
 
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentKind, RecordServerEvent, Rejection, RejectionKind,
-    Severity, reply,
+    FleetEvent, FleetEventKind, IncidentKind, RecordServerEvent, Rejection, RejectionKind, Severity,
 };
 
 use super::group::plain_event;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::incidents::resolution;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
-use crate::{State, limits, rejection};
+use crate::{State, limits, owner, rejection};
 
 /// The events of [`RecordServerEvent`].
 const SERVER_EVENTS: [(FleetEventKind, Severity); 5] = [
@@ -24,6 +23,9 @@ const SERVER_EVENTS: [(FleetEventKind, Severity); 5] = [
 ];
 
 impl ReplicatedCommand for RecordServerEvent {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
@@ -31,7 +33,7 @@ impl ReplicatedCommand for RecordServerEvent {
         None
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         let known = SERVER_EVENTS.iter().find(|(kind, _)| *kind == self.kind());
         let unknown = || rejection::with_subject(RejectionKind::CommandIncomplete, "kind");
         let (_, severity) = known.ok_or_else(unknown)?;
@@ -46,7 +48,7 @@ impl ReplicatedCommand for RecordServerEvent {
             ..plain_event(self.kind(), *severity)
         };
         state.monitor().record_server_event(self, event);
-        Ok(DONE)
+        Ok(())
     }
 }
 

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_log::{ChangeSilences, Rejection, RejectionKind, SilenceChange, SilenceRecord, reply};
+use muster_log::{ChangeSilences, Rejection, RejectionKind, SilenceChange, SilenceRecord};
 
 use super::commands::{check_planned, times_text};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muted};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::cluster_unknown;
@@ -23,9 +23,12 @@ use crate::names::NoteRule;
 use crate::rejection::{self, invalid};
 use crate::selector::Selector;
 use crate::texts::sanitized;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, limits, owner};
 
 impl ReplicatedCommand for ChangeSilences {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -56,7 +59,7 @@ impl ReplicatedCommand for ChangeSilences {
         Some(texts.join("; "))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.require(Feature::IndependentSilences)?;
         let mut checked = CheckedChanges::default();
         for change in &self.changes {
@@ -64,7 +67,7 @@ impl ReplicatedCommand for ChangeSilences {
         }
 
         checked.apply(&mut state.monitor(), caller.name());
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, _: &State, _: &State) -> bool {

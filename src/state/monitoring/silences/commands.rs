@@ -3,13 +3,11 @@
 //! The commands call a planned silence a *maintenance* or a *window*. A silence is *waiting* before
 //! its start. An *occurrence* is one run of a silence with a schedule.
 
-use muster_log::{
-    EndMaintenance, Rejection, RejectionKind, SilenceRecord, StartMaintenance, reply,
-};
+use muster_log::{EndMaintenance, Rejection, RejectionKind, SilenceRecord, StartMaintenance};
 
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::check_texts;
 use crate::fleet::cluster_unknown;
 use crate::fleet::silence::Silence;
@@ -19,7 +17,7 @@ use crate::rejection::{self, invalid};
 use crate::selector::Selector;
 use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
-use crate::{State, limits, versions};
+use crate::{State, limits, owner, versions};
 
 /// The size limit of a cron expression, which suffices to list all minutes of an hour.
 pub const SCHEDULE_BYTES_MAX: usize = 256;
@@ -126,6 +124,9 @@ pub(super) fn times_text(silence: &SilenceRecord, now: LogTime) -> Option<String
 
 /// Starts or schedules a maintenance, or replaces the one with the same name.
 impl ReplicatedCommand for StartMaintenance {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -141,7 +142,7 @@ impl ReplicatedCommand for StartMaintenance {
         check_names(required(self.window.as_ref())?, NoteRule::of(state))
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let silence = required(self.window.as_ref())?;
         let now = state.time;
         let stored = state.monitoring.planned_silences.get(&silence.name);
@@ -155,7 +156,7 @@ impl ReplicatedCommand for StartMaintenance {
         let start = if silence.is_waiting { silence.start().max(now) } else { now };
         let new = (Silence::load(silence).between(start, silence.end(), now), selector);
         state.monitor().replace_planned(&silence.name, Some(new), caller.name(), now);
-        Ok(DONE)
+        Ok(())
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -173,6 +174,9 @@ impl ReplicatedCommand for StartMaintenance {
 
 /// Deletes a maintenance, or ends only the running occurrence of a recurring one.
 impl ReplicatedCommand for EndMaintenance {
+    type Owner = owner::Monitor;
+    type Reply = ();
+
     const ACCESS: AccessRule = StartMaintenance::ACCESS;
     const GROWS_STATE: bool = false;
 
@@ -190,7 +194,7 @@ impl ReplicatedCommand for EndMaintenance {
         Some(change.to_owned())
     }
 
-    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         limits::check_text("name", &self.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
         let unknown = || rejection::with_subject(RejectionKind::MaintenanceUnknown, &self.name);
         let old = state.monitoring.planned_silences.get(&self.name).ok_or_else(unknown)?;
@@ -207,6 +211,6 @@ impl ReplicatedCommand for EndMaintenance {
             None
         };
         state.monitor().replace_planned(&self.name, new, caller.name(), now);
-        Ok(DONE)
+        Ok(())
     }
 }
