@@ -3,10 +3,6 @@
     clippy::as_conversions,
     reason = "indexes and lengths are hashed as numbers; lossy casts have their own lints"
 )]
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "checks match the variants that they need and ignore the rest"
-)]
 
 mod alerts;
 mod args;

@@ -2,6 +2,8 @@ use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
+use muster_system::saturating_cast;
+
 use crate::runner::seeds::{SimulationResult, Statistics, Summary};
 use crate::simulation::plan::{Plan, PlanOverrides};
 
@@ -40,7 +42,7 @@ pub(crate) fn print_summary(what: &str, summary: &Summary) {
         reads,
         counters: tally,
     } = summary.statistics;
-    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let millis = |span: Duration| saturating_cast::<u64>(span.as_millis());
     let rate = |span| events.saturating_mul(1000) / millis(span).max(1);
     let took = millis(summary.elapsed);
 

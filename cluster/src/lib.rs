@@ -4,10 +4,6 @@
     clippy::as_conversions,
     reason = "lengths are used as offsets everywhere; lossy casts have lints of their own"
 )]
-#![cfg_attr(
-    test,
-    expect(clippy::wildcard_enum_match_arm, reason = "tests match only the expected variant")
-)]
 
 pub mod bootstrap;
 pub mod client_sessions;

@@ -7,6 +7,7 @@ use muster_base::secrets::entropy;
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::HeartbeatRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_system::saturating_cast;
 use muster_types::heartbeat_metadata;
 use tokio::time::Instant;
 use tonic::{Request, Status};
@@ -123,7 +124,7 @@ async fn wait(pause: Option<Duration>) {
 /// A random number from 0 to 1.
 fn random_fraction() -> f64 {
     // An `f64` cannot hold all 64 bits exactly.
-    let upper_bits = u32::try_from(entropy::seed() >> 32).unwrap_or(u32::MAX);
+    let upper_bits = saturating_cast::<u32>(entropy::seed() >> 32);
     f64::from(upper_bits) / f64::from(u32::MAX)
 }
 

@@ -8,6 +8,7 @@ use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::selector::dropped_terms;
 use muster_state::selector::named_clusters::ClusterChoice;
+use muster_system::saturating_cast;
 use muster_views::effects::clusters_text;
 use muster_views::similar::closest;
 
@@ -107,7 +108,7 @@ pub(crate) fn tier_warning(ids: &[String]) -> Option<String> {
     if ids.is_empty() {
         return None;
     }
-    let clusters = clusters_text(u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, 0);
+    let clusters = clusters_text(saturating_cast::<u64>(ids.len()), ids, 0);
     Some(format!("without a tier, an outage is never critical and so never pages, for {clusters}"))
 }
 
@@ -182,7 +183,7 @@ fn dropped_by_policy(old: &Policy, new: &Policy) -> Option<String> {
 pub(crate) fn dropped_choices(old: &ClusterChoice, new: &ClusterChoice) -> Vec<String> {
     let mut dropped = vec![dropped_terms(&old.labels, &new.labels)];
     if !old.ids.is_empty() && new.ids.is_empty() {
-        dropped.push(clusters_text(u64::try_from(old.ids.len()).unwrap_or(u64::MAX), &old.ids, 0));
+        dropped.push(clusters_text(saturating_cast::<u64>(old.ids.len()), &old.ids, 0));
     }
     dropped.retain(|it| !it.is_empty());
     dropped

@@ -13,6 +13,7 @@ use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use muster_views::effects::{EffectSum, clusters_text};
 use muster_views::similar::region_in_other_case;
 use prost::Message as _;
@@ -123,7 +124,7 @@ impl<'a> Comparison<'a> {
             warnings.extend(region_in_other_case(region, groups.map(|(region, ..)| region)));
         }
         if !self.excused_outages.is_empty() {
-            let total = u64::try_from(self.excused_outages.len()).unwrap_or(u64::MAX);
+            let total = saturating_cast::<u64>(self.excused_outages.len());
             warnings.push(format!(
                 "the rest of the current outage will count as maintenance, and not as downtime, for {}",
                 clusters_text(total, &self.excused_outages, 0)

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use muster_cluster::types::{GroupId, Timestamp};
+use muster_system::saturating_cast;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
@@ -71,7 +72,7 @@ fn short_id(group: GroupId) -> u64 {
 }
 
 pub fn whole_seconds(time: Timestamp) -> i64 {
-    i64::try_from(time.0 / 1_000_000).unwrap_or(i64::MAX)
+    saturating_cast::<i64>(time.0 / 1_000_000)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::name::BackupName;
 use muster_base::calendar::{DAY_SECONDS, Zone};
+use muster_system::saturating_cast;
 
 /// Day 0 of the Unix epoch is a Thursday.
 const DAYS_SINCE_MONDAY: i64 = 3;
@@ -33,7 +34,7 @@ impl Retention {
         let kept: Vec<&BackupName> =
             days.chain(weeks).chain([names]).filter_map(<[BackupName]>::last).collect();
 
-        let max_age = i64::try_from(self.max_age.as_secs()).unwrap_or(i64::MAX);
+        let max_age = saturating_cast::<i64>(self.max_age.as_secs());
         let exceeds_limit = |newer: usize, name: &BackupName| {
             (self.keep > 0 && newer >= self.keep)
                 || (!self.max_age.is_zero() && now.saturating_sub(name.seconds) > max_age)

@@ -11,6 +11,7 @@ use std::time::UNIX_EPOCH;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use muster_cluster::types::Timestamp;
+use muster_system::saturating_cast;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
@@ -173,7 +174,7 @@ impl BackupStore {
             Err(error) => return Err(BackupError::Store(errors::explain_upload(&error))),
         }
         if let Destination::Folder(folder) = &self.destination {
-            self.progress.report(file.len(), u64::try_from(file.len()).unwrap_or(u64::MAX));
+            self.progress.report(file.len(), saturating_cast::<u64>(file.len()));
             let path = folder.join(name.to_string());
             // Some network file systems have no permissions.
             drop(tokio::fs::set_permissions(path, Permissions::from_mode(0o600)).await);
@@ -203,7 +204,7 @@ impl BackupStore {
     ) -> Result<(RestorableSnapshot, u64), BackupError> {
         let file = self.download(name).await?;
         let keys = self.keys.clone();
-        let bytes = u64::try_from(file.len()).unwrap_or(u64::MAX);
+        let bytes = saturating_cast::<u64>(file.len());
         blocking(move || {
             let content = keys.decrypt(file)?.into();
             Ok((disaster_recovery::verify_bytes(&name.to_string(), &content)?, bytes))
@@ -216,7 +217,7 @@ impl BackupStore {
         let found = self.objects.get(&location(name)).await?;
         let mut content = Vec::new();
         let total = found.meta.size;
-        let reserved = content.try_reserve_exact(usize::try_from(total).unwrap_or(usize::MAX));
+        let reserved = content.try_reserve_exact(saturating_cast::<usize>(total));
         reserved.map_err(|error| failed(error.into()))?;
         match found.payload {
             // The stream of `object_store` would change threads for every 8 KiB.
@@ -272,7 +273,7 @@ fn list_folder(folder: &Path) -> io::Result<Vec<StoredBackup>> {
             Ok(_) | Err(_) => continue,
         };
         let written = file.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let written = Timestamp(u64::try_from(written.as_micros()).unwrap_or(u64::MAX));
+        let written = Timestamp(saturating_cast::<u64>(written.as_micros()));
         backups.push(StoredBackup { name, bytes: file.len(), written });
     }
     Ok(backups)

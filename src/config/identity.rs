@@ -184,7 +184,6 @@ fn switch<'de, D: Deserializer<'de>>(given: D) -> Result<bool, D::Error> {
 }
 
 /// The items of a list; `null` is an empty list.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other type is invalid")]
 fn items(text: &str) -> Option<Vec<Value>> {
     match read(text).ok()? {
         Value::Array(items) => Some(items),

@@ -24,21 +24,23 @@ impl Page {
         let mut sections: Vec<Section> = Vec::new();
         let mut is_in_heading = false;
         for (event, range) in self.events() {
-            if let Event::Start(Tag::Heading { level, .. }) = event {
-                for earlier in sections.iter_mut().filter(|earlier| earlier.level >= level) {
-                    earlier.range.end = earlier.range.end.min(range.start);
+            match event {
+                Event::Start(Tag::Heading { level, .. }) => {
+                    for earlier in sections.iter_mut().filter(|earlier| earlier.level >= level) {
+                        earlier.range.end = earlier.range.end.min(range.start);
+                    }
+                    let range = range.start..self.markdown.len();
+                    let (heading, anchor) = (String::new(), String::new());
+                    sections.push(Section { page: self, heading, anchor, level, range });
+                    is_in_heading = true;
                 }
-                let range = range.start..self.markdown.len();
-                let (heading, anchor) = (String::new(), String::new());
-                sections.push(Section { page: self, heading, anchor, level, range });
-                is_in_heading = true;
-            } else if let Event::End(TagEnd::Heading(_)) = event {
-                is_in_heading = false;
-            } else if let Event::Text(text) | Event::Code(text) = event
-                && is_in_heading
-                && let Some(section) = sections.last_mut()
-            {
-                section.heading.push_str(&text);
+                Event::End(TagEnd::Heading(_)) => is_in_heading = false,
+                Event::Text(text) | Event::Code(text) if is_in_heading => {
+                    if let Some(section) = sections.last_mut() {
+                        section.heading.push_str(&text);
+                    }
+                }
+                _ => {}
             }
         }
 

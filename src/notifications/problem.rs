@@ -168,7 +168,6 @@ impl ProblemDescription {
         let with = |advice, runbook| ProblemDescription { advice, runbook, ..problem };
         let has_reason = !event.reason.is_empty();
 
-        #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds have only one cause")]
         match event.kind() {
             Kind::ReplicaProblem => match RecordedProblem::of(incident).map(|it| it.kind.wording())
             {

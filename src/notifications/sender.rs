@@ -251,15 +251,17 @@ impl NotificationSender {
     ) -> Result<(), SendError> {
         let bit = bit_of(target.receiver);
         let now = wall_clock();
-        let alerts: Value = if let Message::Alerts(incidents) = message {
-            incidents
+        let alerts: Value = match message {
+            Message::Alerts(incidents) => incidents
                 .iter()
                 .flat_map(|it| alerts::of(it, bit, state, &target.origin, now))
-                .collect()
-        } else if matches!(message, Message::Test(_)) {
-            json!([alerts::sample(&target.origin, now)])
-        } else {
-            return Err(no_format());
+                .collect(),
+            Message::Test(_) => {
+                json!([alerts::sample(&target.origin, now)])
+            }
+            _ => {
+                return Err(no_format());
+            }
         };
 
         let mut url = target.url.clone();
@@ -388,12 +390,10 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
 
     let status =
         if status.is_success() { teams::failure_status(&body).unwrap_or(status) } else { status };
-    let reason = if kind == ReceiverKind::Pagerduty {
-        pagerduty::reason(&body)
-    } else if kind == ReceiverKind::Slack {
-        slack::reason(&body)
-    } else {
-        None
+    let reason = match kind {
+        ReceiverKind::Pagerduty => pagerduty::reason(&body),
+        ReceiverKind::Slack => slack::reason(&body),
+        _ => None,
     };
 
     match (check_status(kind, status, wait), reason) {

@@ -61,7 +61,6 @@ impl Summary {
     }
 
     #[rustfmt::skip]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds of events open no incident")]
     fn of_event(event: &FleetEvent) -> Summary {
         use Concern::{Backups, Connector, License, PublicAddress, Receiver, Replica};
         let FleetEvent { subject, current, .. } = event;

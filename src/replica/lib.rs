@@ -287,8 +287,7 @@ impl Replica {
     /// known. A restored group starts [`TIME_MARGIN`] ahead, which is not an error.
     pub fn clock_ahead(&self) -> i64 {
         let Some(time) = self.group.time() else { return 0 };
-        let ahead = i128::from(SystemClock.now().0) - i128::from(time.0);
-        let ahead = i64::try_from(ahead / 1000).unwrap_or(i64::MAX);
+        let ahead = (SystemClock.now().0.cast_signed() - time.0.cast_signed()) / 1000;
         let is_restored = self.group.with_local(|state| state.quarantine().is_active());
         let margin = i64::try_from(TIME_MARGIN.as_secs() * 1000).unwrap_or_default();
         if is_restored && (-margin..0).contains(&ahead) { 0 } else { ahead }

@@ -386,10 +386,14 @@ fn rejection_status(rejection: &Rejection) -> Status {
         ),
     };
     let mut status = Status::new(code, text);
-    if rejection.kind() == RejectionKind::TokenRevoked {
-        status = ErrorReason::TokenRevoked.attach_to(status);
-    } else if rejection.kind() == RejectionKind::UserLocked {
-        status = ErrorReason::UserLocked.attach_to(status);
+    match rejection.kind() {
+        RejectionKind::TokenRevoked => {
+            status = ErrorReason::TokenRevoked.attach_to(status);
+        }
+        RejectionKind::UserLocked => {
+            status = ErrorReason::UserLocked.attach_to(status);
+        }
+        _ => {}
     }
     if let Ok(role) = rejection.sufficient_role.parse()
         && !rejection.sufficient_role.is_empty()
@@ -475,7 +479,6 @@ fn go_quoted(text: &str) -> String {
 }
 
 #[cfg(test)]
-#[expect(clippy::wildcard_enum_match_arm, reason = "a test matches only the expected variants")]
 mod tests {
     use muster_state::rejection;
 

@@ -334,13 +334,17 @@ async fn connect(
 }
 
 fn describe(error: &Status) -> String {
-    if error.code() == Code::PermissionDenied {
-        "the contacted member has a different --auto-join-token-file, or none".to_owned()
-    } else if matches!(error.code(), Code::Cancelled | Code::DeadlineExceeded) {
-        "no response: --auto-join must point to a running member of a group with a leader"
-            .to_owned()
-    } else {
-        format!("{:?}: {}", error.code(), error.message())
+    match error.code() {
+        Code::PermissionDenied => {
+            "the contacted member has a different --auto-join-token-file, or none".to_owned()
+        }
+        Code::Cancelled | Code::DeadlineExceeded => {
+            "no response: --auto-join must point to a running member of a group with a leader"
+                .to_owned()
+        }
+        _ => {
+            format!("{:?}: {}", error.code(), error.message())
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use muster_log::{Rejection, RejectionKind};
+use muster_system::saturating_cast;
 
 use crate::rejection;
 
@@ -604,7 +605,7 @@ pub fn check_size(field: &'static str, bytes: usize, bytes_max: usize) -> Result
         return Ok(());
     }
     Err(Rejection {
-        limit: u64::try_from(bytes_max).unwrap_or(u64::MAX),
+        limit: saturating_cast::<u64>(bytes_max),
         ..rejection::with_subject(RejectionKind::FieldTooLong, field)
     })
 }

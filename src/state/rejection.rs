@@ -1,4 +1,5 @@
 use muster_log::{Rejection, RejectionKind};
+use muster_system::saturating_cast;
 
 pub fn new(kind: RejectionKind) -> Rejection {
     Rejection { kind: kind.into(), ..Rejection::default() }
@@ -13,10 +14,7 @@ pub fn limit_exceeded(kind: RejectionKind, limit: u64) -> Rejection {
 }
 
 pub fn too_many(what: &str, limit: usize) -> Rejection {
-    Rejection {
-        limit: u64::try_from(limit).unwrap_or(u64::MAX),
-        ..with_subject(RejectionKind::TooMany, what)
-    }
+    Rejection { limit: saturating_cast::<u64>(limit), ..with_subject(RejectionKind::TooMany, what) }
 }
 
 /// `problem` contains no text of the caller, in which clients could find messages of Pachyderm.

@@ -2,6 +2,7 @@
 
 use aws_lc_rs::constant_time;
 use muster_log::{Rejection, RejectionKind};
+use muster_system::saturating_cast;
 use sha2::{Digest as _, Sha256};
 
 use crate::rejection;
@@ -17,7 +18,7 @@ const CLUSTER_SECRET_DOMAIN: &[u8] = b"muster cluster secret 1\0";
 pub fn cluster_secret_digest(id: &str, secret: &str) -> Digest {
     Sha256::new()
         .chain_update(CLUSTER_SECRET_DOMAIN)
-        .chain_update(u64::try_from(id.len()).unwrap_or(u64::MAX).to_be_bytes())
+        .chain_update(saturating_cast::<u64>(id.len()).to_be_bytes())
         .chain_update(id)
         .chain_update(secret)
         .finalize()

@@ -12,6 +12,7 @@ use muster_log::{
     AnswerRecord, AnswerRecords, ClusterRecord, ClusterRecords, DeletedClusterRecord,
     DeletedClusterRecords, EnterpriseRecord, Record, ServerRecord, Summary,
 };
+use muster_system::saturating_cast;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
@@ -528,5 +529,5 @@ fn check_count(what: &'static str, expected: u64, found: usize) -> Result<(), St
 }
 
 fn count(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
+    saturating_cast::<u64>(len)
 }

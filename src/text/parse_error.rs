@@ -5,10 +5,6 @@ use serde_saphyr::Error as YamlError;
 
 /// The error and its position in a YAML document.
 pub fn yaml(error: &YamlError) -> String {
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "only messages that are known to quote no value are passed on"
-    )]
     let what = match error.without_snippet() {
         YamlError::AliasError { error, .. } => return yaml(error),
         YamlError::SerdeInvalidType { unexpected, expected, .. }

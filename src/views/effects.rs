@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_system::saturating_cast;
 
 /// IDs in an effect.
 const IDS_MAX: usize = 10;
@@ -148,7 +149,7 @@ fn line(effect: &Effect) -> String {
 /// Such as `12 clusters: a, b, … and 2 more (1 not managed)`.
 pub fn clusters_text(total: u64, ids: &[String], unmanaged: u64) -> String {
     let shown = ids.get(..IDS_MAX).unwrap_or(ids);
-    let names = match total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX)) {
+    let names = match total.saturating_sub(saturating_cast::<u64>(shown.len())) {
         _ if shown.is_empty() => String::new(),
         0 => format!(": {}", shown.join(", ")),
         more => format!(": {} and {more} more", shown.join(", ")),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::EnrollmentToken;
+use muster_system::saturating_cast;
 
 use crate::effects::clusters_text;
 use crate::shell::quote;
@@ -176,7 +177,7 @@ pub fn ended_tokens_text(tokens: &[EnrollmentToken]) -> Option<String> {
     Some(format!(
         "the user's reusable enrollment tokens were revoked for {}; their agents keep working, \
          but need a new token to recover from a lost volume",
-        clusters_text(clusters.len().try_into().unwrap_or(u64::MAX), &clusters, 0)
+        clusters_text(saturating_cast(clusters.len()), &clusters, 0)
     ))
 }
 

@@ -6,7 +6,6 @@
     clippy::string_slice,
     clippy::print_stderr,
     clippy::as_conversions,
-    clippy::wildcard_enum_match_arm,
     reason = "tests panic on failure and print diagnostics"
 )]
 

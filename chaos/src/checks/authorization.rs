@@ -19,6 +19,7 @@ use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{Command, RejectionKind, Reply, reply};
 use muster_state::State;
+use muster_system::saturating_cast;
 
 use crate::checks::{Violation, require};
 
@@ -290,7 +291,7 @@ impl AuthModel {
                 due.len()
             )
         })?;
-        for (_, digest) in due.into_iter().take(usize::try_from(number).unwrap_or(usize::MAX)) {
+        for (_, digest) in due.into_iter().take(saturating_cast::<usize>(number)) {
             self.tokens.remove(&digest);
         }
         Ok(())

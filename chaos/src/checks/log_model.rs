@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use muster_cluster::log::{EntryId, HardState, LoadedLog, LogBatch, LogEntry};
+use muster_system::saturating_cast;
 
 use crate::simulation::hash::StableHasher;
 
@@ -70,7 +71,7 @@ impl LogModel {
         }
         if let Some(first) = batch.first {
             let keep = first.saturating_sub(self.compacted.index + 1);
-            self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
+            self.entries.truncate(saturating_cast::<usize>(keep));
             self.entries.extend(&batch.entries);
         }
         if let Some(hard_state) = batch.hard_state {
@@ -83,7 +84,7 @@ impl LogModel {
 
     pub(crate) fn compact(&mut self, through: EntryId) {
         if through.index > self.compacted.index {
-            let gone = usize::try_from(through.index - self.compacted.index).unwrap_or(usize::MAX);
+            let gone = saturating_cast::<usize>(through.index - self.compacted.index);
             self.entries.drain(..gone.min(self.entries.len()));
             self.compacted = through;
         }

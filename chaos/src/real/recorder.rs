@@ -1,6 +1,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use muster_system::saturating_cast;
+
 use crate::history::{Op, Record, RecordType, RecordValue};
 
 /// The records of one run. Times are microseconds since its start.
@@ -42,7 +44,7 @@ impl Recorder {
     }
 
     fn time(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
+        saturating_cast::<u64>(self.started.elapsed().as_micros())
     }
 
     pub(super) fn now(&self) -> u64 {

@@ -1,6 +1,7 @@
 //! The clocks of the replicas. Each has an offset and a drift.
 
 use muster_cluster::types::{ClockReading, Timestamp};
+use muster_system::saturating_cast;
 
 use crate::simulation::event_queue::Micros;
 use crate::simulation::network::NodeIndex;
@@ -43,5 +44,5 @@ impl Simulation {
 }
 
 pub(crate) fn to_signed(micros: Micros) -> i64 {
-    i64::try_from(micros).unwrap_or(i64::MAX)
+    saturating_cast::<i64>(micros)
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use muster_cluster::net::liveness::{PROBE_AFTER, PROBE_INTERVAL, Probes};
+use muster_system::saturating_cast;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -22,7 +23,7 @@ pub(crate) struct SilentConnection {
 }
 
 fn micros(duration: Duration) -> Micros {
-    duration.as_micros().try_into().unwrap_or(Micros::MAX)
+    saturating_cast(duration.as_micros())
 }
 
 impl Simulation {

@@ -17,6 +17,7 @@ use muster_cluster::stall::StallMonitor;
 use muster_cluster::state_machine::StateMachine;
 use muster_cluster::types::{ReplicaId, RequestId};
 use muster_replica::Machine;
+use muster_system::saturating_cast;
 use tokio::sync::oneshot;
 
 use crate::checks::log_model::{DiskLogModel, LogModel};
@@ -165,7 +166,7 @@ pub(crate) fn replica_id(node: NodeIndex) -> ReplicaId {
 }
 
 pub(crate) fn node_of(id: ReplicaId) -> NodeIndex {
-    usize::try_from(id.0.saturating_sub(1)).unwrap_or(usize::MAX)
+    saturating_cast::<usize>(id.0.saturating_sub(1))
 }
 
 pub(crate) fn hash_chunks(chunks: impl Iterator<Item = Bytes>) -> u64 {

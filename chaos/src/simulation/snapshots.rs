@@ -7,6 +7,7 @@ use muster_cluster::core::message::PeerMessage;
 use muster_cluster::snapshot::{SnapshotError, SnapshotMeta, SnapshotStore};
 use muster_cluster::types::ReplicaId;
 use muster_replica::Machine;
+use muster_system::saturating_cast;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::MILLIS;
@@ -159,8 +160,8 @@ impl Simulation {
         process.outgoing_transfers.insert(to, (transfer, Arc::clone(&chunks)));
 
         let last = chunks.len().saturating_sub(1);
-        let first = usize::try_from(first).unwrap_or(usize::MAX);
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let first = saturating_cast::<usize>(first);
+        let count = saturating_cast::<usize>(count);
         for (number, data) in chunks.iter().cloned().enumerate().skip(first).take(count) {
             let payload =
                 PeerMessage::snapshot_chunk(transfer, number as u64, number == last, data);

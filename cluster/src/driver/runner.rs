@@ -6,6 +6,7 @@ use std::sync::mpsc::{Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use muster_system::saturating_cast;
 
 use super::applier::ApplyJob;
 use super::exit::{EXIT_REMOVED, ReplicaExit};
@@ -74,7 +75,7 @@ impl<M: StateMachine> Runner<M> {
         }
 
         let mut out = mem::take(&mut self.outputs);
-        let monotonic = u64::try_from((now - self.start).as_micros()).unwrap_or(u64::MAX);
+        let monotonic = saturating_cast::<u64>((now - self.start).as_micros());
         self.core.step(ClockReading { wall: (self.clock)(), monotonic }, inputs, &mut out)?;
 
         let mut leadership_changed = false;
@@ -258,7 +259,7 @@ impl<M: StateMachine> Runner<M> {
     fn publish(&mut self) {
         let core = self.core.status();
         if let Some(ticks) = core.ticks_since_leader_contact {
-            let ago = self.tick * u32::try_from(ticks).unwrap_or(u32::MAX);
+            let ago = self.tick * saturating_cast::<u32>(ticks);
             self.last_leader_contact = self.last_tick.checked_sub(ago).or(self.last_leader_contact);
         }
         if core.timeouts != self.shared.status.load().core.timeouts {

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use muster_system::saturating_cast;
 use tokio::sync::watch;
 
 use super::applier::{Applier, ApplyJobs};
@@ -37,7 +38,7 @@ impl TimedCoreStatus {
     }
 
     pub(crate) fn log_time(&self) -> Option<Timestamp> {
-        let passed = u64::try_from(self.last_tick.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let passed = saturating_cast::<u64>(self.last_tick.elapsed().as_micros());
         self.core.time.map(|time| Timestamp(time.0.saturating_add(passed)))
     }
 }

@@ -692,7 +692,6 @@ fn corrupt(path: &Path, what: String) -> FolderError {
 }
 
 fn remedy(error: &io::Error) -> &'static str {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds have no remedy of their own")]
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "free some disk space and start again"

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use muster_system::saturating_cast;
 use prost::Message as _;
 
 use super::Group;
@@ -36,7 +37,7 @@ struct LeavingPeriod {
 }
 
 fn encode(span: Duration) -> Bytes {
-    let milliseconds = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let milliseconds = saturating_cast::<u64>(span.as_millis());
     LeavingNotice { leaving: Some(LeavingPeriod { milliseconds }) }.encode_to_vec().into()
 }
 

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_system::saturating_cast;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -64,7 +65,7 @@ impl Default for MembershipTimers {
 
 impl MembershipTimers {
     pub(crate) fn in_ticks(self, tick: Duration) -> MembershipPolicy {
-        let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let us = |duration: Duration| saturating_cast::<u64>(duration.as_micros());
         let ticks = |duration| us(duration).div_ceil(us(tick).max(1));
         MembershipPolicy {
             max_lag_entries: self.max_lag_entries,
@@ -112,7 +113,7 @@ impl<M: StateMachine> Group<M> {
         ttl: Duration,
         deadline: Instant,
     ) -> Result<Timestamp, MembershipError> {
-        let ttl_us = u64::try_from(ttl.as_micros()).unwrap_or(u64::MAX);
+        let ttl_us = saturating_cast::<u64>(ttl.as_micros());
         let outcome =
             self.request(MembershipCommand::CreateToken { digest, ttl_us }, deadline).await?;
         let MembershipOutcome::TokenCreated { expires } = outcome else {
@@ -234,7 +235,7 @@ impl<M: StateMachine> Group<M> {
         silence: Option<Duration>,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let us = |silence: Duration| u64::try_from(silence.as_micros()).unwrap_or(u64::MAX);
+        let us = |silence: Duration| saturating_cast::<u64>(silence.as_micros());
         self.request_completed(
             MembershipCommand::SetDeadAfter { dead_after_us: silence.map(us) },
             deadline,

@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_system::saturating_cast;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -393,9 +394,7 @@ impl<M: StateMachine> Group<M> {
         let leadership = *shared.leadership.borrow();
         let applied = shared.published.load().index;
         let tick_age = status.last_tick.elapsed();
-        let age = |ticks: u64| {
-            self.inner.timers.tick * u32::try_from(ticks).unwrap_or(u32::MAX) + tick_age
-        };
+        let age = |ticks: u64| self.inner.timers.tick * saturating_cast::<u32>(ticks) + tick_age;
 
         let group = self.record();
         let mut members = Vec::with_capacity(group.members.len());
@@ -435,7 +434,7 @@ impl<M: StateMachine> Group<M> {
             time: status.log_time(),
             unaccepted_clock: status.core.unaccepted_clock,
             time_since_leader_contact: self.inner.timers.tick
-                * u32::try_from(status.core.ticks_without_leader_contact).unwrap_or(u32::MAX),
+                * saturating_cast::<u32>(status.core.ticks_without_leader_contact),
             missing_entries: status.core.missing_entries,
             superseded: !shared
                 .rejected_by

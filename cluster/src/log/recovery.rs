@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use muster_system::saturating_cast;
+
 use super::block::{EXTENTS_OFFSET, LogFileHeader, SECTOR, block_bytes, corrupt, decode};
 use super::entry_table::EntryTable;
 use super::record::{self, WalRecord};
@@ -326,7 +328,7 @@ impl LogReplay {
 fn is_zero_from(disk: &dyn LogDisk, mut at: u64, size: u64) -> Result<bool, LogError> {
     let mut content = vec![0; 64 * 1024];
     while at < size {
-        let length = usize::try_from(size - at).unwrap_or(usize::MAX).min(content.len());
+        let length = saturating_cast::<usize>(size - at).min(content.len());
         content.truncate(length);
         disk.read_at(at, &mut content).map_err(read_error)?;
         if !is_zero(&content) {

@@ -9,6 +9,8 @@
 use std::path::Path;
 use std::{fmt, io};
 
+use muster_system::saturating_cast;
+
 use super::LogDisk;
 use crate::durable;
 
@@ -41,7 +43,7 @@ impl AckWatermark {
     }
 
     pub(super) fn on(disk: Box<dyn LogDisk>) -> io::Result<AckWatermark> {
-        let size = usize::try_from(disk.size()?).unwrap_or(usize::MAX);
+        let size = saturating_cast::<usize>(disk.size()?);
         let mut content = vec![0; size.min(64)];
         disk.read_at(0, &mut content)?;
         Ok(AckWatermark { disk, acknowledged: decode(&content).unwrap_or(0) })

@@ -143,12 +143,12 @@ pub(crate) async fn request<A: Message + Default>(
 ) -> Result<A, ConnectionError> {
     send(channel, kind, message).await?;
     let frame = receive(channel).await?;
-    if frame.kind == wanted {
-        Ok(A::decode(frame.payload)?)
-    } else if frame.kind == FrameKind::Rejection {
-        Err(ConnectionError::Rejected(HelloRejection::decode(frame.payload)?.reason()))
-    } else {
-        Err(ConnectionError::UnexpectedFrame)
+    match frame.kind {
+        kind if kind == wanted => Ok(A::decode(frame.payload)?),
+        FrameKind::Rejection => {
+            Err(ConnectionError::Rejected(HelloRejection::decode(frame.payload)?.reason()))
+        }
+        _ => Err(ConnectionError::UnexpectedFrame),
     }
 }
 

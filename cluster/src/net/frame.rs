@@ -4,6 +4,7 @@
 //! are big-endian. A payload is used only after its length and checksum are verified.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use muster_system::saturating_cast;
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
 const HEADER: usize = 5;
@@ -123,7 +124,7 @@ impl Encoder<Frame> for FrameCodec {
 
 /// Appends a frame. The caller checks that the payload is at most `MAX_PAYLOAD` long.
 pub fn append(kind: FrameKind, payload: &[u8], target: &mut BytesMut) {
-    let length = u32::try_from(payload.len() + HEADER).unwrap_or(u32::MAX);
+    let length = saturating_cast::<u32>(payload.len() + HEADER);
     target.reserve(payload.len() + OVERHEAD);
     target.put_u32(length);
     target.put_u8(kind as u8);

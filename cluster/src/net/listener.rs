@@ -445,12 +445,10 @@ impl PeerListener {
 }
 
 fn message_of(frame: Frame) -> Result<Bytes, ConnectionError> {
-    if frame.kind == FrameKind::Message {
-        Ok(frame.payload)
-    } else if frame.kind == FrameKind::CompressedMessage {
-        Ok(super::compression::decompress(&frame.payload)?)
-    } else {
-        Err(ConnectionError::UnexpectedFrame)
+    match frame.kind {
+        FrameKind::Message => Ok(frame.payload),
+        FrameKind::CompressedMessage => Ok(super::compression::decompress(&frame.payload)?),
+        _ => Err(ConnectionError::UnexpectedFrame),
     }
 }
 

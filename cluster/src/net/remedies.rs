@@ -20,7 +20,6 @@ pub(super) fn describe(error: &io::Error) -> String {
 }
 
 /// The remedy for a handshake error or an invalid certificate of the peer.
-#[expect(clippy::wildcard_enum_match_arm, reason = "few of the errors have a remedy of their own")]
 pub(super) fn remedy(error: &Error) -> Option<&'static str> {
     match error {
         Error::InvalidCertificate(error) => Some(certificate_remedy(error)),
@@ -33,7 +32,6 @@ pub(super) fn remedy(error: &Error) -> Option<&'static str> {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "few of the errors have a remedy of their own")]
 fn certificate_remedy(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -56,7 +54,6 @@ fn certificate_remedy(error: &CertificateError) -> &'static str {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "few of the errors have a remedy of their own")]
 fn alert_remedy(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::CertificateExpired => Some(

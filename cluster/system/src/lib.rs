@@ -1,8 +1,12 @@
-//! What consensus shares with the layers that must not depend on it: a time, and TCP connections.
+//! What consensus shares with the layers that must not depend on it: a time, TCP connections, and
+//! conversions of integers.
 
+mod saturating;
 pub mod tcp;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::saturating::saturating_cast;
 
 /// Microseconds since the Unix epoch. In the log, the leader stamps each entry with a greater one.
 #[derive(

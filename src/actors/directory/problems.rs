@@ -9,6 +9,7 @@ use muster_monitoring::gauges::replaced_series::{self, Source};
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::State;
 use muster_state::directory::coverage::Gap;
+use muster_system::saturating_cast;
 
 use super::gaps::{problem_of, wording};
 use super::{DirectoryActor, FollowedConnector};
@@ -112,7 +113,7 @@ impl Report {
         let connector = self.connector.clone();
         let seconds = |micros: u64| to_f64(micros / 1_000_000);
 
-        let held = u32::try_from(self.held).unwrap_or(u32::MAX);
+        let held = saturating_cast::<u32>(self.held);
         gauge!("muster_directory_held_removals", "connector" => connector.clone()).set(held);
         if self.is_polled {
             let all_checked_us = self.status.users_checked_us.min(self.status.groups_checked_us);

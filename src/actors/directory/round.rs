@@ -15,6 +15,7 @@ use muster_state::directory::brake::ALWAYS_ALLOWED;
 use muster_state::directory::findings::{ends_access, is_certain};
 use muster_state::level::Feature;
 use muster_state::{LogTime, State, limits};
+use muster_system::saturating_cast;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
@@ -137,7 +138,7 @@ impl Round {
 
         let mut answers = scan.ask(&scan.accounts(), LookupScope::Users).await?;
         if state.has(Feature::DirectoryCoverage) {
-            let total = u64::try_from(answers.unreadable.len()).unwrap_or(u64::MAX);
+            let total = saturating_cast::<u64>(answers.unreadable.len());
             answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
             self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
             self.result.server = answers.server;

@@ -24,6 +24,7 @@ use muster_replica::CallError;
 use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{limits, rejection};
+use muster_system::saturating_cast;
 use prost_types::Timestamp;
 use tokio::time::Instant;
 
@@ -281,7 +282,7 @@ fn check_secret_length(secret: &str) -> Result<(), CallError> {
         return Ok(());
     }
     Err(CallError::Rejected(Rejection {
-        limit: u64::try_from(limits::SECRET_BYTES_MAX).unwrap_or(u64::MAX),
+        limit: saturating_cast::<u64>(limits::SECRET_BYTES_MAX),
         ..rejection::with_subject(RejectionKind::FieldTooLong, "secret")
     }))
 }

@@ -26,6 +26,7 @@ use muster_replica::CallError;
 use muster_state::State;
 use muster_state::command::ReplicatedCommand;
 use muster_state::level::Feature;
+use muster_system::saturating_cast;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
@@ -141,7 +142,7 @@ impl Leadership {
             return self;
         }
 
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let grace_ms = saturating_cast::<u64>(grace.as_millis());
         // The group uses the leader's setting, which is stored before anything is evaluated.
         if monitoring.grace() != Duration::from_millis(grace_ms) {
             propose(server, ConfigureMonitoring { grace_ms }).await;

@@ -173,13 +173,12 @@ fn why_it_cannot_run(error: &Status) -> Option<ProbeFinding> {
 
 fn login_component(error: &Status) -> Component {
     if error.message().contains("login session") {
-        Component::Etcd
-    } else if error.code() == Code::DeadlineExceeded {
-        Component::EtcdOrIssuer
-    } else if error.code() == Code::Unknown {
-        Component::Issuer
-    } else {
-        Component::Pachd
+        return Component::Etcd;
+    }
+    match error.code() {
+        Code::DeadlineExceeded => Component::EtcdOrIssuer,
+        Code::Unknown => Component::Issuer,
+        _ => Component::Pachd,
     }
 }
 

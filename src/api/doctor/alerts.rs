@@ -178,7 +178,6 @@ fn with_title(incident: &Incident, details: &str) -> String {
 }
 
 /// The kind of the finding that describes the same problem as the incident.
-#[expect(clippy::wildcard_enum_match_arm, reason = "most incidents are no part of the health")]
 pub(crate) fn finding_kind(incident: &Incident) -> Option<&'static str> {
     match incident.problem().kind() {
         FleetEventKind::MemberUnreachable | FleetEventKind::RegionDisconnected => {

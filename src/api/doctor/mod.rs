@@ -16,6 +16,7 @@ use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
 use muster_replica::{Call, CallError};
 use muster_state::{LogTime, State, rpcs};
+use muster_system::saturating_cast;
 use muster_views::effects::clusters_text;
 use tonic::Status;
 
@@ -365,5 +366,5 @@ fn advice(text: &str, remedy: &str, command: &str) -> DoctorFinding {
 
 /// Such as `12 clusters: a, b, … and 2 more`.
 fn clusters(ids: &[String]) -> String {
-    clusters_text(ids.len().try_into().unwrap_or(u64::MAX), ids, 0)
+    clusters_text(saturating_cast(ids.len()), ids, 0)
 }

@@ -15,6 +15,7 @@ use muster_base::net::rate_limits::retry;
 use muster_proto_support::single_message::{Content, ENCODING, Gzip, PREFIX_BYTES};
 use muster_state::limits::REQUEST_BYTES_MAX;
 use muster_state::rpcs::Rpc;
+use muster_system::saturating_cast;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
@@ -129,13 +130,13 @@ async fn decompress(
 /// `None` if the message has more than `limit` bytes.
 fn decompress_within(compressed: &[u8], limit: usize) -> Result<Option<Bytes>, Status> {
     let mut body = vec![0; PREFIX_BYTES];
-    let bytes = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
+    let bytes = saturating_cast::<u64>(limit).saturating_add(1);
     let read: io::Result<usize> = GzDecoder::new(compressed).take(bytes).read_to_end(&mut body);
     let length = read.map_err(|error| Status::internal(format!("Error decompressing: {error}")))?;
     if length > limit {
         return Ok(None);
     }
-    let length = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
+    let length = saturating_cast::<u32>(length).to_be_bytes();
     if let Some(head) = body.get_mut(1..PREFIX_BYTES) {
         head.copy_from_slice(&length);
     }

@@ -10,6 +10,7 @@ use muster_hooks::mutant;
 use muster_log::RestartLease;
 use muster_proto::v1::{GroupStatus, Report, TakeRestartLeaseRequest};
 use muster_state::LogTime;
+use muster_system::saturating_cast;
 use muster_views::group_health::Redundancy;
 
 /// After this time, a replica that has not returned counts as failed, not as restarting.
@@ -80,7 +81,7 @@ impl<'a> Turns<'a> {
             replicas: rollout.replicas.clone(),
             is_rollout: true,
             revision: revision.to_owned(),
-            pause_max_us: pause_max.as_micros().try_into().unwrap_or(u64::MAX),
+            pause_max_us: saturating_cast(pause_max.as_micros()),
             ..RestartLease::default()
         })
     }

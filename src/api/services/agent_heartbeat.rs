@@ -10,6 +10,7 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::attributes::check_report;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
+use muster_system::saturating_cast;
 use muster_types::component::Component;
 use muster_types::probe_details;
 use muster_types::v1::ProbeOutcome;
@@ -116,7 +117,7 @@ fn recommended_interval(state: &State, id: &str) -> Duration {
         return Duration::from_millis(configured);
     }
     let seconds = state.fleet().len().div_ceil(HEARTBEATS_PER_SECOND);
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX)).max(INTERVAL_MIN)
+    Duration::from_secs(saturating_cast::<u64>(seconds)).max(INTERVAL_MIN)
 }
 
 /// The report as it is stored, or why it is invalid.
@@ -137,7 +138,7 @@ fn checked(report: WireReport, recommended: Duration) -> Result<AgentReport, Str
         probes: probes.collect(),
         region: report.region,
         labels: labels.collect(),
-        interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
+        interval_ms: saturating_cast::<u64>(interval.as_millis()),
         problem: report.problem,
         is_recommended: report.interval.is_none(),
     };

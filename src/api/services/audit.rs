@@ -8,6 +8,7 @@ use muster_proto::v1::{
 use muster_state::State;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
+use muster_system::saturating_cast;
 use muster_views::audit::is_read;
 use tonic::{Request, Response, Status};
 
@@ -91,7 +92,7 @@ fn page(search: &Search, state: &State, request: &ListAuditRequest) -> ListAudit
     ListAuditResponse {
         records,
         next_page_token,
-        total: u64::try_from(audit.len()).unwrap_or(u64::MAX),
+        total: saturating_cast::<u64>(audit.len()),
         anchor: Some(anchor_message(audit.anchor())),
         gaps: Some(AuditGaps {
             deleted_until: state.audit_deletions().records_until.to_proto(),

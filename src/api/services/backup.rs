@@ -12,6 +12,7 @@ use muster_proto::v1::{
     BackupFile, CreateBackupRequest, CreateBackupResponse, ListBackupsRequest, ListBackupsResponse,
     backup_server,
 };
+use muster_system::saturating_cast;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
@@ -82,14 +83,14 @@ impl backup_server::Backup for BackupService {
         Ok(Response::new(ListBackupsResponse {
             schedule: options.schedule.to_string(),
             destination: options.destination.to_string(),
-            keep: u64::try_from(options.retention.keep).unwrap_or(u64::MAX),
-            keep_daily: u64::try_from(options.retention.daily).unwrap_or(u64::MAX),
-            keep_weekly: u64::try_from(options.retention.weekly).unwrap_or(u64::MAX),
+            keep: saturating_cast::<u64>(options.retention.keep),
+            keep_daily: saturating_cast::<u64>(options.retention.daily),
+            keep_weekly: saturating_cast::<u64>(options.retention.weekly),
             key_id: self.server.config.backup_keys.id().unwrap_or_default(),
             max_age: if max_age.is_zero() { None } else { max_age.try_into().ok() },
             due: if error.is_empty() { due.map(time) } else { None },
             backups: files.collect(),
-            total: u64::try_from(backups.len()).unwrap_or(u64::MAX),
+            total: saturating_cast::<u64>(backups.len()),
             error,
         }))
     }

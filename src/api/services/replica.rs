@@ -25,6 +25,7 @@ use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::health::redundancy;
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use muster_state::{LogTime, level};
+use muster_system::saturating_cast;
 use muster_views::group_health;
 use prost::Message as _;
 use tokio::fs::File;
@@ -154,7 +155,7 @@ pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
         group: local.group,
         replicas,
         change: change.unwrap_or_default(),
-        removed: u64::try_from(record.tombstones.len()).unwrap_or(u64::MAX),
+        removed: saturating_cast::<u64>(record.tombstones.len()),
         target_voters: record.target_voters,
         change_id: status.change.unwrap_or_default(),
         change_half_done: status.is_partly_applied || status.is_joint,
@@ -510,7 +511,7 @@ fn contact(contact: Option<redundancy::Contact>) -> Contact {
 }
 
 fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+    saturating_cast::<u64>(span.as_millis())
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use muster_actors::context::local_api::{Handler, ResponseFuture};
 use muster_base::net::coalescing;
 use muster_base::net::connection_limits::Connection;
 use muster_base::secrets::entropy;
+use muster_system::saturating_cast;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -107,7 +108,7 @@ impl HttpServer {
             .max_concurrent_streams(STREAMS_MAX)
             // Above it, the connection is closed. After a short pause of the replica, all requests
             // of a proxy may have timed out, and its connection has the streams of other clients.
-            .max_pending_accept_reset_streams(usize::try_from(STREAMS_MAX).unwrap_or(usize::MAX))
+            .max_pending_accept_reset_streams(saturating_cast::<usize>(STREAMS_MAX))
             .max_header_list_size(metadata_size::RECEIVED_BYTES_MAX)
             // Only caches of pages need it.
             .auto_date_header(self.versions != Versions::Http2)

@@ -12,6 +12,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use muster_base::net::outbound::certificate_error;
+use muster_system::saturating_cast;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
@@ -39,7 +40,7 @@ pub(crate) struct Progress(pub(crate) Arc<dyn Fn(u64, u64) + Send + Sync>);
 
 impl Progress {
     pub(crate) fn report(&self, done: usize, total: u64) {
-        self.0(u64::try_from(done).unwrap_or(u64::MAX), total);
+        self.0(saturating_cast::<u64>(done), total);
     }
 }
 
@@ -126,7 +127,7 @@ impl HttpService for Transport {
 impl Transport {
     async fn send(&self, request: HttpRequest) -> Result<reqwest::Response, HttpError> {
         let (parts, body) = request.into_parts();
-        let total = u64::try_from(body.content_length()).unwrap_or(u64::MAX);
+        let total = saturating_cast::<u64>(body.content_length());
         let progress = parts.extensions.get::<Progress>().cloned();
         let activity = Arc::new(Notify::new());
         let body = if let Some(bytes) = body.as_bytes() {

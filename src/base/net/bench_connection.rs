@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use h2::client::SendRequest;
+use muster_system::saturating_cast;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -185,7 +186,7 @@ fn connector(trusted: &TrustedCertificates) -> io::Result<TlsConnector> {
 
 /// Encodes a message in gRPC framing: not compressed, with a length prefix.
 fn encode_frame(message: &[u8]) -> Bytes {
-    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let length = saturating_cast::<u32>(message.len()).to_be_bytes();
     [&[0][..], &length, message].concat().into()
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use metrics::Gauge;
+use muster_system::saturating_cast;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use socket2::SockRef;
@@ -30,7 +31,7 @@ pub fn raise_file_limit() -> usize {
         tracing::warn!(%error, ?current, "cannot raise the limit of open files");
         limit.current = current;
     }
-    usize::try_from(limit.current.unwrap_or(UNLIMITED)).unwrap_or(usize::MAX)
+    saturating_cast::<usize>(limit.current.unwrap_or(UNLIMITED))
 }
 
 /// Maps an address to the group that it is counted in; `None` for an address that many clients

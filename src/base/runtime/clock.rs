@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use muster_system::Timestamp;
+use muster_system::{Timestamp, saturating_cast};
 
 pub trait Clock: fmt::Debug + Send + Sync + 'static {
     /// Microseconds since the Unix epoch. May jump in either direction.
@@ -18,13 +18,13 @@ impl Clock for SystemClock {
     #[expect(clippy::disallowed_methods, reason = "the only place that reads the wall clock")]
     fn now(&self) -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Timestamp(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+        Timestamp(saturating_cast::<u64>(since.as_micros()))
     }
 }
 
 pub fn to_message(time: Timestamp) -> prost_types::Timestamp {
     prost_types::Timestamp {
-        seconds: i64::try_from(time.0 / 1_000_000).unwrap_or(i64::MAX),
+        seconds: saturating_cast::<i64>(time.0 / 1_000_000),
         nanos: i32::try_from(time.0 % 1_000_000 * 1000).unwrap_or(0),
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use muster_system::saturating_cast;
 use muster_text::go_duration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ pub(super) struct Duration(u64);
 
 impl Duration {
     fn new(exact: std::time::Duration) -> Duration {
-        Duration(u64::try_from(exact.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
+        Duration(saturating_cast::<u64>(exact.as_nanos().div_ceil(1_000_000)))
     }
 
     pub(super) fn from_message(message: Option<prost_types::Duration>) -> Option<Duration> {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use muster_system::saturating_cast;
 use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span, StrInput};
 
 /// Keeps the recursion far from the end of the stack.
@@ -66,7 +67,7 @@ impl<'a> Documents<'a> {
     }
 
     fn line(&self) -> u64 {
-        u64::try_from(self.span.start.line()).unwrap_or(u64::MAX)
+        saturating_cast::<u64>(self.span.start.line())
     }
 
     fn yaml_error(&self, text: &str) -> YamlError {

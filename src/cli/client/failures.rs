@@ -71,7 +71,6 @@ fn hint(status: &Status) -> Option<&'static str> {
     if let Some((_, hint)) = by_text.iter().find(|(part, _)| text.contains(part)) {
         return Some(hint);
     }
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
     match status.code() {
         Code::Unavailable => Some("check muster replica describe, then retry"),
         Code::DeadlineExceeded => {

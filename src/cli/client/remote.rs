@@ -87,7 +87,6 @@ pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
 pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure {
     let failure =
         Failure::new(format!("{what} {}", server.address)).cause(go_format::rpc_error(status));
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
     match status.code() {
         Code::Aborted => failure.hint("repeat the command, which reads the current settings"),
         Code::Unimplemented if is_auth_inactive(status) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
+use muster_system::saturating_cast;
 use muster_views::effects::clusters_text;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -267,7 +268,7 @@ pub(crate) fn check_found(filter: Option<&ClusterFilter>, plan: &Plan) -> Result
         };
     }
 
-    let missing = u64::try_from(wanted.len()).unwrap_or(u64::MAX).saturating_sub(plan.clusters);
+    let missing = saturating_cast::<u64>(wanted.len()).saturating_sub(plan.clusters);
     if missing == 0 {
         return Ok(());
     }

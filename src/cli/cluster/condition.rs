@@ -1,6 +1,7 @@
 //! The conditions of clusters in descriptions and in `muster status`.
 
 use muster_proto::v1::{FleetCluster, Liveness, SummaryResponse};
+use muster_system::saturating_cast;
 use muster_text::escape::escape_line;
 use muster_views::condition::{LIVENESSES, count_where, describe};
 use muster_views::fleet::liveness_name;
@@ -43,7 +44,7 @@ fn paragraph(fleet: &SummaryResponse, liveness: Liveness) -> Option<StatusProble
     let total = count_where(&fleet.liveness_counts, |it| {
         it.liveness() == liveness && it.recovered == is_up && !it.is_new
     });
-    let more = total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
+    let more = total.saturating_sub(saturating_cast::<u64>(shown.len()));
     if more > 0 {
         lines.push(format!("and {more} more"));
     }

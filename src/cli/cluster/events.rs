@@ -8,6 +8,7 @@ use muster_base::calendar::TimeInput;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetCluster, FleetEvent, ListRequest};
 use muster_state::events::{all_kinds, kind_name};
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
+use muster_system::saturating_cast;
 use serde::Serialize;
 use tonic::{Status, Streaming};
 
@@ -140,7 +141,7 @@ impl EventFilter {
         server: &Server,
         mut request: EventsRequest,
     ) -> Result<EventsResponse, Failure> {
-        let wanted = usize::try_from(request.last).unwrap_or(usize::MAX);
+        let wanted = saturating_cast::<usize>(request.last);
         if self.scope.needs_local_filter() {
             request.last = 0;
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use muster_base::runtime::backoff::Backoff;
 use muster_base::secrets::entropy;
+use muster_system::saturating_cast;
 use muster_text::escape::escape;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming};
@@ -140,7 +141,7 @@ async fn reconnect(
 
 /// Spreads the connections of many clients after a replica has stopped.
 fn random_part(delay: Duration) -> Duration {
-    let milliseconds = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    let milliseconds = saturating_cast::<u64>(delay.as_millis());
     Duration::from_millis(entropy::seed() % milliseconds.saturating_add(1))
 }
 

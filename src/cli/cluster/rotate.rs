@@ -6,6 +6,7 @@ use clap::Args;
 use muster_proto::v1::{
     ClusterFilter, FleetCluster, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
 };
+use muster_system::saturating_cast;
 use muster_text::go_duration;
 use muster_views::fleet::is_managed;
 use muster_views::management::failed_conditions;
@@ -145,8 +146,7 @@ fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<
 
 fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
     let Some(first) = ids.first().cloned() else { return Ok(()) };
-    let left =
-        Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, ..Plan::default() };
+    let left = Plan { clusters: saturating_cast::<u64>(ids.len()), ids, ..Plan::default() };
     Err(Failure::new(format!("the rotation is not finished in {}", left.text()))
         .cause("their agents continue the rotation, and the previous secrets stay valid meanwhile")
         .hint(format!("muster cluster describe {first}"))

@@ -6,6 +6,7 @@ use clap::Args;
 use muster_base::calendar::Zone;
 use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
 use muster_state::selector::{REGION, TIER};
+use muster_system::saturating_cast;
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{is_own_registration, labels_text};
 use prost_types::Timestamp;
@@ -228,7 +229,7 @@ pub(crate) fn older_release(server: &Server, action: &str) -> Failure {
 }
 
 pub(crate) fn after(time: Timestamp, duration: Duration) -> Timestamp {
-    let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
+    let seconds = saturating_cast::<i64>(duration.as_secs());
     let nanos = i32::try_from(duration.subsec_nanos()).unwrap_or(0);
     let mut end = Timestamp {
         seconds: time.seconds.saturating_add(seconds),

@@ -3,6 +3,7 @@
 use muster_proto::v1::{
     Directory, DirectoryGap, HeldReason, ListDirectoriesResponse, Removal, Removals,
 };
+use muster_system::saturating_cast;
 use muster_text::escape::escape_line;
 use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
 use muster_views::shell::quote;
@@ -68,7 +69,7 @@ fn gap_text(gap: &DirectoryGap) -> String {
     for subject in &gap.subjects {
         text.extend(["  ", &escape_line(subject), "\n"]);
     }
-    let listed_count = u64::try_from(gap.subjects.len()).unwrap_or(u64::MAX);
+    let listed_count = saturating_cast::<u64>(gap.subjects.len());
     if gap.total > listed_count {
         text.extend(["  and ", &(gap.total - listed_count).to_string(), " more\n"]);
     }
@@ -115,7 +116,7 @@ pub(crate) fn planned_removals_table(removals: &Removals) -> String {
 }
 
 fn unlisted_line(removals: Option<&Removals>) -> String {
-    let listed_count = u64::try_from(listed(removals).len()).unwrap_or(u64::MAX);
+    let listed_count = saturating_cast::<u64>(listed(removals).len());
     match total(removals).saturating_sub(listed_count) {
         0 => String::new(),
         further => format!("and {further} more\n"),

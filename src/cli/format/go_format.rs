@@ -9,7 +9,6 @@ use tonic::{Code, Status};
 
 /// Go's message for a file that cannot be read.
 pub(crate) fn open_error(path: &str, error: &io::Error) -> String {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "Go has its own text for these kinds only")]
     let reason = match error.kind() {
         ErrorKind::NotFound => "no such file or directory",
         ErrorKind::PermissionDenied => "permission denied",

@@ -231,7 +231,6 @@ async fn fetch_all(
 
 fn failure(server: &Server, what: &str, status: &Status) -> Failure {
     let failure = request_failure(server, what, status);
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes have the usual text")]
     match status.code() {
         Code::NotFound => Failure::new(status.message())
             .hint("muster incident list --all")

@@ -1,6 +1,7 @@
 //! The open incidents in `muster status`: one paragraph for each alert and severity.
 
 use muster_proto::v1::{FleetIncident, HealthFinding, IncidentCount, ListIncidentsResponse};
+use muster_system::saturating_cast;
 use muster_text::escape::escape_line;
 use muster_text::format_duration;
 use muster_views::group_health::findings::mentions_any;
@@ -33,7 +34,7 @@ fn problem(
     let listed = response.incidents.iter();
     let shown: Vec<_> =
         listed.filter(|it| it.alert == *alert && it.severity == *severity).collect();
-    let more = total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
+    let more = total.saturating_sub(saturating_cast::<u64>(shown.len()));
     let more = (more > 0).then(|| format!("and {more} more"));
 
     let with_age = |text: &str, incident: &FleetIncident| {

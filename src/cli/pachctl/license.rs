@@ -14,6 +14,7 @@ use muster_pachyderm::license_v2::{
     GetActivationCodeResponse, ListClustersRequest, UpdateClusterRequest,
 };
 use muster_proto::v1::GetLicenseDeliveryRequest;
+use muster_system::saturating_cast;
 use muster_text::TextError;
 use serde::Serialize;
 
@@ -286,7 +287,7 @@ fn read_code(stream: impl BufRead) -> Result<String, TextError> {
     let join = |text: &str| text.split_whitespace().collect::<String>();
     // Servers reject longer codes; line breaks and UTF-16 add to the length.
     let limit = CODE_BYTES_MAX.saturating_mul(4);
-    let mut stream = stream.take(u64::try_from(limit).unwrap_or(u64::MAX));
+    let mut stream = stream.take(saturating_cast::<u64>(limit));
     let mut bytes = Vec::new();
     loop {
         let more = stream.read_until(b'\n', &mut bytes)?;

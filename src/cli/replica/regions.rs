@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
+use muster_system::saturating_cast;
 use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
 use serde::Serialize;
@@ -148,9 +149,8 @@ impl Timeouts {
             );
         }
 
-        let millis = |span: Option<Duration>| {
-            u64::try_from(span.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
-        };
+        let millis =
+            |span: Option<Duration>| saturating_cast::<u64>(span.unwrap_or_default().as_millis());
         let timeouts = RaftTimeouts {
             election_ms: millis(self.election),
             heartbeat_ms: millis(self.heartbeat),

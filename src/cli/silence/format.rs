@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use muster_base::calendar::Zone;
 use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
+use muster_system::saturating_cast;
 use muster_text::format_duration;
 use muster_views::fleet::maintenance_text;
 use muster_views::silences::{is_maintenance, shown_name};
@@ -170,7 +171,7 @@ fn time_zone(silence: &MaintenanceWindow) -> &str {
 /// For a recurring silence, this is the duration of a whole occurrence.
 fn duration_ms(silence: &MaintenanceWindow) -> u64 {
     match silence.duration.and_then(|it| Duration::try_from(it).ok()) {
-        Some(duration) => u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+        Some(duration) => saturating_cast::<u64>(duration.as_millis()),
         None => milliseconds_between(
             &silence.start.unwrap_or_default(),
             &silence.end.unwrap_or_default(),

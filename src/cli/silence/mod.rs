@@ -16,6 +16,7 @@ use muster_proto::v1::{
     MaintenanceWindow, SummaryRequest,
 };
 use muster_state::selector::Selector;
+use muster_system::saturating_cast;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
@@ -176,6 +177,6 @@ async fn matching(server: &Server, filter: ClusterFilter) -> Result<(Plan, Times
         ListRequest { filter: Some(filter), page_size: PLAN_IDS, ..ListRequest::default() };
     let response = fetch_page(server, request).await?;
     let ids: Vec<String> = response.clusters.into_iter().map(|cluster| cluster.id).collect();
-    let clusters = u64::try_from(ids.len()).unwrap_or(u64::MAX);
+    let clusters = saturating_cast::<u64>(ids.len());
     Ok((Plan { clusters, ids, ..Plan::default() }, response.time.unwrap_or_default()))
 }

@@ -236,7 +236,6 @@ fn check_key_count(
 }
 
 fn discovery_error(error: DiscoveryError<HttpError>) -> OidcError {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the crate may add others")]
     let reason = match error {
         DiscoveryError::Request(error) => return OidcError::RequestFailed(error),
         DiscoveryError::Response(status, _, _) if !status.is_success() => {

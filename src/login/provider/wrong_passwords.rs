@@ -6,6 +6,7 @@ use muster_base::net::rate_limits::{GroupCount, canonical_login_name};
 use muster_base::secrets::data_key::DataKey;
 use muster_log::CountWrongPassword;
 use muster_state::secret::token_digest;
+use muster_system::saturating_cast;
 use tokio::time::Instant;
 
 use super::{BrowserContext, Provider, ProviderView};
@@ -51,7 +52,7 @@ impl Provider {
 
         let key = self.0.server.data_key();
         let Some(id) = key.and_then(|key| count_id(connector, name, key)) else { return };
-        let interval_us = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
+        let interval_us = saturating_cast::<u64>(interval.as_micros());
         let command = CountWrongPassword { id, interval_us };
         let deadline = Instant::now() + COUNT_TIMEOUT;
         if let Err(error) = self.execute(command, &browser.origin, deadline).await {

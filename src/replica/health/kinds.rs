@@ -462,7 +462,6 @@ impl ProblemKind {
     }
 
     /// Its name in the subject of an incident. Degrees of one problem share an incident.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most problems have one degree")]
     pub(super) fn topic(self) -> &'static str {
         match self {
             Self::DiskFull | Self::DiskLow | Self::DiskFilling => "disk_space",

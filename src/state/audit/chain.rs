@@ -7,6 +7,7 @@
 //! its UTF-8; and the count as eight bytes, big-endian.
 
 use muster_log::AuditRecord;
+use muster_system::saturating_cast;
 use sha2::{Digest as _, Sha256};
 
 use crate::secret;
@@ -82,7 +83,7 @@ pub fn hash(previous: &Digest, record: &AuditRecord) -> Digest {
         hash.update(number.to_be_bytes());
     }
     for text in texts {
-        hash.update(u64::try_from(text.len()).unwrap_or(u64::MAX).to_be_bytes());
+        hash.update(saturating_cast::<u64>(text.len()).to_be_bytes());
         hash.update(text);
     }
     hash.chain_update(count.to_be_bytes()).finalize().into()

@@ -26,6 +26,7 @@ use muster_log::caller::Who;
 use muster_log::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind, ServedCall,
 };
+use muster_system::saturating_cast;
 
 use self::aggregation::AggregationWindow;
 pub use self::aggregation::{AggregationKey, FreeSlots, host};
@@ -235,7 +236,7 @@ impl AuditLog {
     fn trim(&mut self, at: AppliedEntry, writer: &str) {
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
             let Some(oldest) = self.records.front().cloned() else { break };
-            let len = u64::try_from(self.records.len()).unwrap_or(u64::MAX);
+            let len = saturating_cast::<u64>(self.records.len());
             if len <= self.retention.records && !self.retention.has_expired(&oldest, at.time) {
                 break;
             }
@@ -299,7 +300,7 @@ impl AuditLog {
     }
 
     pub fn is_bounded(&self) -> bool {
-        let max = usize::try_from(limits::AUDIT_RECORDS_MAX).unwrap_or(usize::MAX);
+        let max = saturating_cast::<usize>(limits::AUDIT_RECORDS_MAX);
         self.records.len() <= max && self.reserve.is_bounded() && self.window.is_bounded()
     }
 }
@@ -380,7 +381,7 @@ impl ReplicatedCommand for RecordCalls {
         let at = state.entry();
         let State { audit, auth, .. } = state;
         if self.calls.len() > limits::AUDIT_CALLS_MAX {
-            let limit = u64::try_from(limits::AUDIT_CALLS_MAX).unwrap_or(u64::MAX);
+            let limit = saturating_cast::<u64>(limits::AUDIT_CALLS_MAX);
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
         }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_log::AuditRecord;
+use muster_system::saturating_cast;
 
 use super::Retention;
 use super::class::RecordClass;
@@ -67,7 +68,7 @@ impl Reserve {
 }
 
 fn count(records: u64) -> usize {
-    usize::try_from(records).unwrap_or(usize::MAX)
+    saturating_cast::<usize>(records)
 }
 
 /// Whether the record belongs into the part for changes.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use muster_hooks::mutant;
 use muster_log::{Rejection, RejectionKind, TokensRemoved};
+use muster_system::saturating_cast;
 
 use crate::auth::revocation_list::{RevocationList, RevokedToken};
 use crate::auth::subject_revocations::SubjectRevocations;
@@ -318,7 +319,7 @@ impl AuthTokens {
         let deletes_all = !self.subject_revocations.is_within_limit(&subject);
         self.subject_revocations.revoke(Arc::clone(&subject), before, count);
         self.delete_revoked_of(subject, if deletes_all { usize::MAX } else { at_once });
-        u64::try_from(count).unwrap_or(u64::MAX)
+        saturating_cast::<u64>(count)
     }
 
     /// Deletes up to `max` revoked tokens of a subject, and returns their number.
@@ -346,7 +347,7 @@ impl AuthTokens {
             .subject_revocations
             .first()
             .map_or(0, |subject| self.delete_revoked_of(subject, max));
-        let number = u64::try_from(number).unwrap_or(u64::MAX);
+        let number = saturating_cast::<u64>(number);
         TokensRemoved { number, more: self.has_revoked(), refresh_tokens: 0 }
     }
 
@@ -393,7 +394,7 @@ impl AuthTokens {
         }
         self.revocation_list.delete_expired(now, max.saturating_sub(digests.len()));
         TokensRemoved {
-            number: u64::try_from(number).unwrap_or(u64::MAX),
+            number: saturating_cast::<u64>(number),
             more: more || self.revocation_list.has_expired(now),
             refresh_tokens: 0,
         }

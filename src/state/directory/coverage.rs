@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use muster_log::{Absence, Account, ScimKind, ScimResource};
+use muster_system::saturating_cast;
 use muster_text::case;
 
 use super::findings::is_absent;
@@ -68,7 +69,7 @@ impl Gap {
 
     pub fn about(kind: GapKind, subjects: impl IntoIterator<Item = String>) -> Option<Gap> {
         let subjects: Vec<String> = subjects.into_iter().collect();
-        let total = u64::try_from(subjects.len()).unwrap_or(u64::MAX);
+        let total = saturating_cast::<u64>(subjects.len());
         if total == 0 { None } else { Some(Gap { kind, total, subjects }) }
     }
 }

@@ -1,6 +1,7 @@
 //! The audit log of earlier levels, which aggregates less, and does not note what it deletes.
 
 use muster_log::AuditRecord;
+use muster_system::saturating_cast;
 
 use crate::audit::class::is_read;
 use crate::audit::command_records::RecordPolicy;
@@ -18,7 +19,7 @@ impl AuditLog {
 
     /// Only the chain is known to be complete.
     pub(crate) fn deletions_at_level_7(&self) -> Deletions {
-        let reserved = u64::try_from(self.reserve.len()).unwrap_or(u64::MAX);
+        let reserved = saturating_cast::<u64>(self.reserve.len());
         match self.records.front() {
             Some(oldest) if self.anchor.sequence > reserved => {
                 let time = oldest.time();

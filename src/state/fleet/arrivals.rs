@@ -8,6 +8,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use imbl::Vector;
+use muster_system::saturating_cast;
 
 use super::Cluster;
 use crate::time::LogTime;
@@ -61,7 +62,7 @@ impl Arrivals {
 
 /// Never zero, which stands for no gap.
 pub(crate) fn gap_ms(gap: Duration) -> u32 {
-    u32::try_from(gap.as_millis()).unwrap_or(u32::MAX).max(1)
+    saturating_cast::<u32>(gap.as_millis()).max(1)
 }
 
 /// A duration in only two bytes, because there can be a million clusters. The low 11 bits are the
@@ -72,7 +73,7 @@ struct ShortGap(u16);
 impl ShortGap {
     fn new(milliseconds: u32) -> ShortGap {
         let shift = (u32::BITS - milliseconds.leading_zeros()).saturating_sub(11);
-        ShortGap(u16::try_from((milliseconds >> shift) | (shift << 11)).unwrap_or(u16::MAX))
+        ShortGap(saturating_cast::<u16>((milliseconds >> shift) | (shift << 11)))
     }
 
     fn milliseconds(self) -> u32 {
@@ -90,11 +91,11 @@ impl ArrivalRow {
     pub(crate) const DELETED: ArrivalRow = ArrivalRow(NonZeroU32::MAX);
 
     fn at(index: usize) -> ArrivalRow {
-        ArrivalRow(NonZeroU32::MIN.saturating_add(u32::try_from(index).unwrap_or(u32::MAX)))
+        ArrivalRow(NonZeroU32::MIN.saturating_add(saturating_cast::<u32>(index)))
     }
 
     fn index(self) -> usize {
-        usize::try_from(self.0.get() - 1).unwrap_or(usize::MAX)
+        saturating_cast::<usize>(self.0.get() - 1)
     }
 }
 

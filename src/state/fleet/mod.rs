@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_log::{Protection, Rejection, RejectionKind};
+use muster_system::saturating_cast;
 
 use self::arrivals::ArrivalTable;
 use self::deleted_attributes::DeletedAttributes;
@@ -206,7 +207,7 @@ pub fn count_licensed_clusters(fleet: &Fleet, enterprise: &Enterprise) -> u64 {
     let own = enterprise
         .registration()
         .is_some_and(|own| !own.is_remote() && fleet.get(&own.id).is_some());
-    u64::try_from(fleet.len()).unwrap_or(u64::MAX) - u64::from(own)
+    saturating_cast::<u64>(fleet.len()) - u64::from(own)
 }
 
 /// The rejection contains the ID only if that is within its limits.

@@ -26,6 +26,7 @@ use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters,
     IncidentKind, IncidentRecords, IncidentUpdate, Severity,
 };
+use muster_system::saturating_cast;
 
 pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
@@ -134,7 +135,7 @@ impl Incidents {
     pub fn unfinished(&self, bit: ReceiverBit) -> u64 {
         let ended = self.undelivered(bit).filter(|it| !it.is_open());
         let started = self.open().chain(ended).filter(|it| it.notified() & bit != 0);
-        u64::try_from(started.count()).unwrap_or(u64::MAX)
+        saturating_cast::<u64>(started.count())
     }
 
     /// Whether a problem opens or changes an incident.

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use imbl::OrdMap;
 use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess};
 use muster_pachyderm::auth_v2::Permission;
+use muster_system::saturating_cast;
 use muster_types::sync_report::ACCESS_PART_BYTES_MAX;
 use muster_types::v1::{AccessFacts, AccessRequest};
 use prost::Message as _;
@@ -130,7 +131,7 @@ impl Agents<'_> {
         Some(AccessRequest {
             revision: self.management.clusters.get(id)?.access_request,
             stored_digest: self.management.access_reports.get(id).map_or(0, AccessReport::digest),
-            bytes_max: self.access_share().try_into().unwrap_or(u64::MAX),
+            bytes_max: saturating_cast(self.access_share()),
         })
     }
 }

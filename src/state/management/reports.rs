@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use muster_log::{ConditionKind, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport};
+use muster_system::saturating_cast;
 use muster_types::v1::SyncRequest;
 use prost::Message as _;
 
@@ -41,7 +42,7 @@ pub enum ClientSecret {
 impl<'a> Agents<'a> {
     /// The time within which each agent must renew its report.
     pub fn report_period(self) -> Duration {
-        let clusters = u64::try_from(self.management.clusters.count()).unwrap_or(u64::MAX);
+        let clusters = saturating_cast::<u64>(self.management.clusters.count());
         self.monitoring.grace().max(PERIOD_MIN).max(PERIOD_PER_CLUSTER.times(clusters))
     }
 

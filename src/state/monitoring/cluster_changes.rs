@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_system::saturating_cast;
 
 use super::Monitor;
 use crate::auth::principal::Principal;
@@ -53,7 +54,7 @@ impl Monitor<'_> {
         self.fleet.all_changed();
         self.record_event(FleetEvent {
             kind: FleetEventKind::ClusterDeleted.into(),
-            count: u64::try_from(clusters.len()).unwrap_or(u64::MAX),
+            count: saturating_cast::<u64>(clusters.len()),
             principal: principal.name().to_owned(),
             ..FleetEvent::default()
         });

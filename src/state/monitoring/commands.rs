@@ -9,6 +9,7 @@ use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
     RejectionKind,
 };
+use muster_system::saturating_cast;
 
 use crate::access::{AccessRule, FLEET_CHANGE};
 use crate::auth::principal::Principal;
@@ -36,7 +37,7 @@ impl ReplicatedCommand for EvaluateFleet {
             return Err(rejection::new(RejectionKind::CommandIncomplete));
         }
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
-            let limit = u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX);
+            let limit = saturating_cast::<u64>(limits::CLUSTERS_PER_COMMAND_MAX);
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
         }
 

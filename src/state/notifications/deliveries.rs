@@ -10,6 +10,7 @@ use muster_log::{
     DeliveryResult, FailedDelivery, Incident, IncidentChange, ReceiverRecord, RecordDeliveries,
     Rejection, RejectionKind,
 };
+use muster_system::saturating_cast;
 
 use super::recipients::{recipient_view, recipients_of, with_view};
 use super::urls_of;
@@ -83,7 +84,7 @@ fn check_deliveries(
     }
 
     if command.failed.len() > limits::FAILED_DELIVERIES_MAX {
-        let limit = u64::try_from(limits::FAILED_DELIVERIES_MAX).unwrap_or(u64::MAX);
+        let limit = saturating_cast::<u64>(limits::FAILED_DELIVERIES_MAX);
         return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
     }
     if command.delivered.len() > limits::INCIDENTS_PER_COMMAND_MAX {

@@ -9,6 +9,7 @@ use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentKind, ReceiverKind, ReceiverRecord,
     ReceiverSettings, Severity,
 };
+use muster_system::saturating_cast;
 
 use super::{DeliveryHandler, Receivers};
 use crate::State;
@@ -118,7 +119,7 @@ pub fn plain_events<'a>(
 
 /// The number of notifications that a receiver has not got yet, without the failed deliveries.
 pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
-    let to_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    let to_u64 = |count: usize| saturating_cast::<u64>(count);
     let events = plain_events(receiver, state, receiver.position).count();
 
     // The waiting updates and events include failed ones, which are subtracted. Only an event

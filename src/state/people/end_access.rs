@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use muster_log::{BrowserSession, ConsoleSession};
+use muster_system::saturating_cast;
 
 use super::PeopleHandler;
 use crate::identity::accounts::{AccountRef, User};
@@ -141,7 +142,7 @@ impl PeopleHandler<'_> {
             self.identity.sign_ins.sessions.remove(&session.id);
             self.identity.queue_logout_notices(session, self.entry.time);
         }
-        u64::try_from(sessions.len()).unwrap_or(u64::MAX)
+        saturating_cast::<u64>(sessions.len())
     }
 
     /// Makes this server refuse the ID tokens of the sessions, and all signed tokens and finished

@@ -5,6 +5,7 @@
 //! repeats the command until no account is left.
 
 use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved};
+use muster_system::saturating_cast;
 
 use super::PeopleHandler;
 use super::end_access::Scope;
@@ -52,7 +53,7 @@ impl ReplicatedCommand for ForgetAccounts {
             state.people_handler().delete_account(AccountRef::of_id(account));
         }
         // In the reply to this command, `number` counts accounts, not tokens.
-        let number = u64::try_from(users.accounts.len()).unwrap_or(u64::MAX);
+        let number = saturating_cast::<u64>(users.accounts.len());
         Ok(TokensRemoved { number, ..TokensRemoved::default() })
     }
 }

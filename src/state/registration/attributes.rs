@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use muster_log::{Rejection, RejectionKind, SetClusterAttributes};
+use muster_system::saturating_cast;
 
 use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
@@ -72,7 +73,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::limit_exceeded(
                 RejectionKind::CommandTooLarge,
-                u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX),
+                saturating_cast::<u64>(limits::CLUSTERS_PER_COMMAND_MAX),
             ));
         }
         let AttributePlan { changed, changes_policies } = plan(self, state, caller)?;

@@ -6,6 +6,7 @@ use muster_log::{
     UpdateCluster,
 };
 use muster_pachyderm::auth_v2::Permission;
+use muster_system::saturating_cast;
 
 use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
@@ -76,7 +77,7 @@ impl ReplicatedCommand for AddCluster {
             return Err(rejection::with_subject(RejectionKind::ClusterIdTaken, &self.id));
         }
         if fleet.len() >= limits::CLUSTERS_MAX {
-            let limit = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+            let limit = saturating_cast::<u64>(limits::CLUSTERS_MAX);
             return Err(rejection::limit_exceeded(RejectionKind::TooManyClusters, limit));
         }
         if let Some(max) = license.max_clusters

@@ -4,6 +4,7 @@ use muster_log::{
     Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
     RejectionKind,
 };
+use muster_system::saturating_cast;
 
 use crate::access::AccessRule::{self, Open};
 use crate::auth::principal::Principal;
@@ -29,7 +30,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<HeartbeatsRecorded, Rejection> {
         if self.beats.len() > limits::HEARTBEATS_PER_COMMAND_MAX {
-            let limit = u64::try_from(limits::HEARTBEATS_PER_COMMAND_MAX).unwrap_or(u64::MAX);
+            let limit = saturating_cast::<u64>(limits::HEARTBEATS_PER_COMMAND_MAX);
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
         }
 

@@ -7,6 +7,7 @@ use muster_log::{
     RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
+use muster_system::saturating_cast;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -89,7 +90,7 @@ fn check_activation_code(license: &License) -> Result<(), Rejection> {
             subject: "activation_code".to_owned(),
             ..rejection::limit_exceeded(
                 RejectionKind::FieldTooLong,
-                u64::try_from(limits::ACTIVATION_CODE_BYTES_MAX).unwrap_or(u64::MAX),
+                saturating_cast::<u64>(limits::ACTIVATION_CODE_BYTES_MAX),
             )
         });
     }

@@ -12,6 +12,7 @@ use muster_cli::output;
 use muster_cli::output::Failure;
 use muster_pachyderm::license_v2::HeartbeatRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_system::saturating_cast;
 use muster_types::heartbeat_metadata;
 use muster_types::v1::{AgentReport, ProbeOutcome, ProbeResult};
 use tokio::sync::{OnceCell, mpsc};
@@ -72,7 +73,7 @@ impl Agents {
             match result {
                 _ if Instant::now() < start => (),
                 Ok(latency) => {
-                    let micros = latency.as_micros().try_into().unwrap_or(u64::MAX);
+                    let micros = saturating_cast(latency.as_micros());
                     measured.latencies.saturating_record(micros);
                 }
                 Err(code) => *measured.errors.entry(format!("{code:?}")).or_default() += 1,

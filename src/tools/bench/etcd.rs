@@ -3,6 +3,7 @@
 use clap::Args;
 use muster_base::net::bench_connection::Connection;
 use muster_cli::output::Failure;
+use muster_system::saturating_cast;
 use prost::Message as _;
 use tonic::Status;
 
@@ -33,7 +34,7 @@ struct PutRequest {
 impl Etcd {
     pub(super) async fn measure(&self) -> Result<Measurement, Failure> {
         let mut connections = self.load.connections_to_measure().await?.into_iter().cycle();
-        let length = usize::try_from(self.value_bytes).unwrap_or(usize::MAX);
+        let length = saturating_cast::<usize>(self.value_bytes);
         let value = bytes::Bytes::from(vec![b'x'; length]);
         let client = || PutClient {
             // Never empty: at least one target is required.

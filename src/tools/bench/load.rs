@@ -9,6 +9,7 @@ use clap::Args;
 use hdrhistogram::Histogram;
 use muster_base::net::bench_connection::Connection;
 use muster_cli::output::Failure;
+use muster_system::saturating_cast;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -68,7 +69,7 @@ impl GapTracker {
 
     fn record_response(&self, at: Instant) {
         let now = at.saturating_duration_since(self.start).as_micros();
-        let now = u64::try_from(now).unwrap_or(u64::MAX);
+        let now = saturating_cast::<u64>(now);
         let last = self.last.fetch_max(now, Ordering::Relaxed);
         self.longest.fetch_max(now.saturating_sub(last), Ordering::Relaxed);
     }
@@ -93,7 +94,7 @@ impl Load {
 
     /// At least one for each target.
     pub(super) fn connection_count(&self) -> usize {
-        let wanted = usize::try_from(self.connections.min(self.clients)).unwrap_or(usize::MAX);
+        let wanted = saturating_cast::<usize>(self.connections.min(self.clients));
         wanted.max(self.targets.addresses.len())
     }
 
@@ -144,8 +145,7 @@ impl Load {
 
         let mut running = JoinSet::new();
         for first in 0..self.clients {
-            let numbers =
-                (first.into()..).step_by(usize::try_from(self.clients).unwrap_or(usize::MAX));
+            let numbers = (first.into()..).step_by(saturating_cast::<usize>(self.clients));
             let is_done = Arc::clone(&is_done);
             let gaps = Arc::clone(&gaps);
             running.spawn(run_client(client(), numbers, window_start, window_end, is_done, gaps));
@@ -259,7 +259,7 @@ async fn run_client(
 
         match sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
             Ok(()) if is_measured => {
-                let latency = u64::try_from((end - start).as_micros()).unwrap_or(u64::MAX);
+                let latency = saturating_cast::<u64>((end - start).as_micros());
                 latencies.saturating_record(latency);
                 gaps.record_response(end);
             }

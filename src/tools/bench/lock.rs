@@ -8,6 +8,7 @@ use muster_base::secrets::entropy;
 use muster_cli::output::Failure;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{LockUserRequest, UnlockUserRequest};
+use muster_system::saturating_cast;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -67,9 +68,7 @@ impl Lock {
             unlocked.map_err(|status| request_failure("unlock a user", &status))?;
 
             if round > 0 {
-                measured
-                    .latencies
-                    .saturating_record(elapsed.as_micros().try_into().unwrap_or(u64::MAX));
+                measured.latencies.saturating_record(saturating_cast(elapsed.as_micros()));
                 measured.window += started.elapsed();
             }
             if measured.window.as_secs() >= self.load.seconds.into() {

@@ -14,6 +14,7 @@ use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, DeleteOidcClientRequest, GetIdentityServerConfigRequest, OidcClient,
 };
+use muster_system::saturating_cast;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -127,7 +128,7 @@ async fn sign_for(window: Duration) -> Result<Measurement, Failure> {
             let mut measured = Measurement::empty();
             let mut start = Instant::now();
             while start < end && signer.sign(TokenKind::Id, &"claims").is_ok() {
-                let micros = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+                let micros = saturating_cast::<u64>(start.elapsed().as_micros());
                 measured.latencies.saturating_record(micros);
                 start = Instant::now();
             }

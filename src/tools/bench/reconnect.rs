@@ -12,6 +12,7 @@ use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cli::license_authority::parse_time;
 use muster_cli::output;
 use muster_cli::output::Failure;
+use muster_system::saturating_cast;
 use serde::Serialize;
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
@@ -136,7 +137,7 @@ impl Reconnect {
         while let Some(ended) = running.join_next().await {
             match ended.map_err(|error| Failure::new("a client failed").caused_by(&error))? {
                 Ok((latency, connection)) => {
-                    let micros = latency.as_micros().try_into().unwrap_or(u64::MAX);
+                    let micros = saturating_cast(latency.as_micros());
                     measured.latencies.saturating_record(micros);
                     connections.push(connection);
                 }
@@ -231,7 +232,7 @@ fn check_ports(clusters: u32, targets: &[Address], range: &str) -> Result<(), Fa
     }
 
     let distinct = targets.iter().collect::<BTreeSet<_>>().len();
-    let needed = clusters.div_ceil(distinct.try_into().unwrap_or(u32::MAX));
+    let needed = clusters.div_ceil(saturating_cast(distinct));
     let ports = (last + 1).saturating_sub(first);
     if needed > ports {
         let what = format!("each target needs {needed} local ports, but there are only {ports}");

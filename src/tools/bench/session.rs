@@ -17,6 +17,7 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_state::rpcs;
 use muster_state::secret;
+use muster_system::saturating_cast;
 use prost::Message as _;
 use prost_types::Timestamp;
 use tokio::time::Instant;
@@ -97,7 +98,7 @@ impl Session {
 
     /// Measures `WhoAmI` without other load, and while expired tokens are deleted.
     async fn measure_deletion(&self, bench: &Setup) -> Result<[Part; 2], Failure> {
-        let count = u32::try_from(self.expiring).unwrap_or(u32::MAX);
+        let count = saturating_cast::<u32>(self.expiring);
         let life = RESTORE_TIME_MAX * count + Duration::from_secs(10);
         let expired = Instant::now() + life;
         bench.restore("short-", self.expiring, life).await?;
@@ -129,7 +130,7 @@ impl Setup {
     async fn restore(&self, kind: &str, count: u64, life: Duration) -> Result<(), Failure> {
         let started = Instant::now();
         let ends = SystemClock.now().0 / 1_000_000 + life.as_secs();
-        let expiration = Timestamp { seconds: i64::try_from(ends).unwrap_or(i64::MAX), nanos: 0 };
+        let expiration = Timestamp { seconds: saturating_cast::<i64>(ends), nanos: 0 };
         let restored = in_parallel(&self.channels, count, REQUESTS_IN_FLIGHT, |channel, number| {
             let text = format!("{kind}{}", self.token_text(number));
             let info = TokenInfo {

@@ -11,6 +11,7 @@ use muster_proto::v1::{
     Report, Role,
 };
 use muster_replica::health::{ProblemKind, Scope};
+use muster_system::saturating_cast;
 use muster_text::format_duration;
 
 use self::findings::{notice, problem};
@@ -153,7 +154,7 @@ fn copy_seen_by_follower(group: &GroupStatus, leader: &ReplicaStatus) -> Option<
 }
 
 fn count(items: impl Iterator) -> u32 {
-    u32::try_from(items.count()).unwrap_or(u32::MAX)
+    saturating_cast::<u32>(items.count())
 }
 
 fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {

@@ -16,6 +16,7 @@ use muster_state::fleet::silence::{Silence, Target};
 use muster_state::rejection::invalid;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, versions};
+use muster_system::saturating_cast;
 use prost_types::Timestamp;
 use tonic::Status;
 
@@ -128,7 +129,7 @@ pub fn to_result(plan: &SilencePlan, ids: &BTreeSet<&str>, now: LogTime) -> Sile
     SilenceResult {
         previous: plan.previous.iter().take(RESULT_ITEMS_MAX).map(to_message).collect(),
         current: plan.stored().take(RESULT_ITEMS_MAX).map(to_message).collect(),
-        clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX),
+        clusters: saturating_cast::<u64>(ids.len()),
         ids: ids.iter().take(RESULT_ITEMS_MAX).map(|id| (*id).to_owned()).collect(),
         removes_time: plan.removes_time,
         next_starts_local: plan.stored().flat_map(|it| next_starts(it, now)).collect(),

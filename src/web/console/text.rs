@@ -5,6 +5,7 @@ use std::fmt;
 use askama::filters::HtmlSafe;
 use muster_proto::v1::{FleetCluster, Liveness};
 use muster_state::auth::user_name::UserName;
+use muster_system::saturating_cast;
 use muster_text::format_duration;
 use muster_types::component::Component;
 use muster_views::fleet::rfc3339;
@@ -107,7 +108,7 @@ pub(super) fn count(value: u64, noun: &str) -> String {
 
 /// The same for the length of a list.
 pub(super) fn count_of<T>(items: &[T], noun: &str) -> String {
-    count(u64::try_from(items.len()).unwrap_or(u64::MAX), noun)
+    count(saturating_cast::<u64>(items.len()), noun)
 }
 
 /// A message of the API as a sentence. A user at its start keeps the prefix `user:` as it is.

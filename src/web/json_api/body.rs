@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use muster_base::net::rate_limits::retry;
 use muster_state::limits::REQUEST_BYTES_MAX;
 use muster_state::rpcs::Rpc;
+use muster_system::saturating_cast;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
@@ -36,7 +37,7 @@ impl Body {
     fn append(&mut self, chunk: &[u8]) -> Result<(), Status> {
         let counted = (self.bytes.len() + chunk.len()).saturating_sub(REQUEST_BYTES_MAX);
         if counted > 0 {
-            let more = u32::try_from(counted.min(chunk.len())).unwrap_or(u32::MAX);
+            let more = saturating_cast::<u32>(counted.min(chunk.len()));
             let text = "too many large requests are being received: retry later";
             let busy = |_| retry::resource_exhausted(text, Duration::from_secs(1));
             let permit = MEMORY.try_acquire_many(more).map_err(busy)?;

@@ -8,6 +8,7 @@ use muster_replica::health::{HealthProblem, ProblemKind};
 use muster_state::State;
 use muster_state::license::effective_expiry;
 use muster_state::notifications::queue_len;
+use muster_system::saturating_cast;
 use prost_types::Timestamp;
 
 /// Sets the gauges whose cost does not depend on the number of clusters.
@@ -42,7 +43,7 @@ pub(super) fn set_failure_tolerance(voters: Option<usize>) {
 fn update_license_gauges(state: &State) {
     let quarantine = state.quarantine();
     gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
-    let unknown = u64::try_from(quarantine.unknown_count()).unwrap_or(u64::MAX);
+    let unknown = saturating_cast::<u64>(quarantine.unknown_count());
     gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
 
     let license = state.licensing().record();
@@ -66,14 +67,14 @@ fn update_object_counts(state: &State) {
         ("memberships", auth.groups().size()),
     ];
     for (kind, size) in sizes {
-        let size = u64::try_from(size).unwrap_or(u64::MAX);
+        let size = saturating_cast::<u64>(size);
         gauge!("muster_state_objects", "kind" => kind).set(to_f64(size));
     }
 }
 
 fn update_notification_queue(state: &State) {
     let waiting = state.receivers().iter().map(|receiver| {
-        let failed = u64::try_from(receiver.failed.len()).unwrap_or(u64::MAX);
+        let failed = saturating_cast::<u64>(receiver.failed.len());
         queue_len(receiver, state).saturating_add(failed)
     });
     gauge!("muster_notification_queue").set(to_f64(waiting.sum()));

@@ -7,6 +7,7 @@ use std::ops::Range;
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::State;
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
+use muster_system::saturating_cast;
 
 use super::pager::{Page, Pager};
 use super::run::{INTERVAL, Outcome, RECONNECT, log_time};
@@ -353,7 +354,7 @@ impl StoryCheck<'_> {
         // An outage of Muster divides an episode in two.
         let slack = |times: &[Range<u64>]| {
             let parts = times.len() + usize::from(self.has_outage_of_muster() && !times.is_empty());
-            INTERVAL * u64::try_from(parts).unwrap_or(u64::MAX)
+            INTERVAL * saturating_cast::<u64>(parts)
         };
         let require = |holds: bool, what: &str| {
             if holds { Ok(()) } else { Err(format!("wrong availability: {what}: {totals:?}")) }

@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use muster_system::saturating_cast;
 use prost::Message as _;
 
 use crate::disk::DiskHealth;
@@ -144,7 +145,7 @@ impl From<RejectionMessage> for MembershipRejection {
             29 => Self::InvalidTimeouts,
             24 => Self::Disk {
                 replica: id,
-                health: DiskHealth::from_number(u32::try_from(second).unwrap_or(u32::MAX)),
+                health: DiskHealth::from_number(saturating_cast::<u32>(second)),
             },
             _ => Self::Other,
         }

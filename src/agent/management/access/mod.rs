@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::clock;
+use muster_system::saturating_cast;
 use muster_types::v1::{AccessReading, AccessRequest, SubmitAccessRequest};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
@@ -96,7 +97,7 @@ impl Manager {
         request: AccessRequest,
     ) -> Result<AccessReading, Status> {
         let read_at = clock::to_message(self.clock.now()).seconds;
-        let bytes_max = usize::try_from(request.bytes_max).unwrap_or(usize::MAX);
+        let bytes_max = saturating_cast::<usize>(request.bytes_max);
         let record = self.record();
         let reading = reading::read(&reporter.pachd, &record.policies, read_at, bytes_max);
         let facts = timeout(READ_TIMEOUT, reading).await;

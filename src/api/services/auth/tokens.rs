@@ -19,6 +19,7 @@ use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
 use muster_state::limits;
 use muster_state::secret::token_digest;
+use muster_system::saturating_cast;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
@@ -237,7 +238,7 @@ fn micros(time: &Timestamp) -> u64 {
 }
 
 fn number_message(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
+    saturating_cast::<i64>(number)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use muster_state::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use muster_state::fleet::attributes::Attributes;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State, limits};
+use muster_system::saturating_cast;
 use muster_text::shorten;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
@@ -248,7 +249,7 @@ pub(super) fn milliseconds(field: &str, duration: &Duration) -> Result<u64, Stat
     let duration = std::time::Duration::try_from(*duration).map_err(|_| {
         Status::invalid_argument(format!("{field} must not be negative, and its nanos below 1e9"))
     })?;
-    Ok(u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
+    Ok(saturating_cast::<u64>(duration.as_nanos().div_ceil(1_000_000)))
 }
 
 pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<LogTime>, Status> {

@@ -10,6 +10,7 @@ use muster_state::events::{
 };
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use tonic::Status;
 
 use super::attributes::log_time;
@@ -67,7 +68,7 @@ impl EventFilter {
             before: optional_event_id("before_id", &request.before_id)?
                 .map_or(u64::MAX, |(_, number)| number),
             cluster: request.cluster,
-            last: usize::try_from(request.last).unwrap_or(usize::MAX),
+            last: saturating_cast::<usize>(request.last),
             follow: request.follow,
         })
     }

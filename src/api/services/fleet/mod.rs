@@ -26,6 +26,7 @@ use muster_replica::status::required;
 use muster_replica::{Call, StateRead};
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::cluster::fleet_cluster;
@@ -136,7 +137,7 @@ impl fleet_server::Fleet for FleetService {
         let rehearse = move |run: &mut DryRun<'_>| {
             let change = attributes::rehearse(run, &request)?;
             let response = SetAttributesResponse {
-                changed: u64::try_from(change.ids.len()).unwrap_or(u64::MAX),
+                changed: saturating_cast::<u64>(change.ids.len()),
                 ids: change.ids.iter().take(attributes::SHOWN_MAX).cloned().collect(),
                 time: run.now.to_proto(),
                 effects: is_dry_run.then(|| run.effects_on(change.ids.iter().map(String::as_str))),

@@ -16,6 +16,7 @@ use muster_state::notifications::Route;
 use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use muster_views::condition::LIVENESSES;
 use muster_views::silences::message::to_message;
 use muster_views::urgency::ListPart;
@@ -203,7 +204,7 @@ pub(super) fn page(
     Ok(ListResponse {
         clusters,
         next_page_token,
-        total: u64::try_from(state.fleet().len()).unwrap_or(u64::MAX),
+        total: saturating_cast::<u64>(state.fleet().len()),
         index: state.index(),
         time: now.to_proto(),
         counts: counts(state),
@@ -432,7 +433,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     SummaryResponse {
         liveness_counts,
         troubled,
-        total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
+        total: saturating_cast::<u64>(fleet.len()),
         counts: counts(state),
         problems: problems
             .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))

@@ -9,6 +9,7 @@ use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_cluste
 use muster_state::level::Feature;
 use muster_state::time::TICK;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use prost::Message as _;
 use tonic::Status;
 
@@ -68,7 +69,7 @@ pub(super) fn page(
         clusters,
         since: period.start.to_proto(),
         until: period.end.to_proto(),
-        total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
+        total: saturating_cast::<u64>(fleet.len()),
         license: Some(license_use(state, now)),
         muster: Some(muster_report(state, &period, request.with_downtimes)),
         forgotten_until: forgotten_until.to_proto().filter(|_| is_incomplete),

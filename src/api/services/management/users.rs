@@ -19,6 +19,7 @@ use muster_state::identity::addresses::current_address;
 use muster_state::identity::table::Row as _;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use prost::Message as _;
 use tonic::Status;
 
@@ -208,7 +209,7 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
 }
 
 pub(super) fn count(items: impl Iterator) -> u64 {
-    u64::try_from(items.count()).unwrap_or(u64::MAX)
+    saturating_cast::<u64>(items.count())
 }
 
 pub(super) async fn forget(

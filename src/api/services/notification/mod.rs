@@ -24,6 +24,7 @@ use muster_state::notifications::{
 };
 use muster_state::selector::Selector;
 use muster_state::{LogTime, State, versions};
+use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
 
 use self::settings::StoredCredentials;
@@ -172,8 +173,7 @@ impl notification_server::Notification for NotificationService {
         let name = request.into_inner().name;
         let failed = state.receivers().get(&name).map_or(0, |receiver| receiver.failed.len());
         let command = log::RetryDeliveries { name };
-        let response =
-            RetryDeliveriesResponse { deliveries: u64::try_from(failed).unwrap_or(u64::MAX) };
+        let response = RetryDeliveriesResponse { deliveries: saturating_cast::<u64>(failed) };
         self.server.notifier.send(repetition::with_response(call, &response), command).await?;
         Ok(Response::new(response))
     }

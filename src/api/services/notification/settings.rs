@@ -14,6 +14,7 @@ use muster_state::events::severity_name;
 use muster_state::level::Feature;
 use muster_state::notifications::urls_of;
 use muster_state::{State, limits};
+use muster_system::saturating_cast;
 use reqwest::Url;
 use tonic::Status;
 
@@ -59,7 +60,7 @@ pub(super) fn from_message(mut receiver: NotificationReceiver) -> Result<Receive
         min_severity: severity.into(),
         regions: receiver.regions,
         selector: receiver.selector,
-        repeat_ms: u64::try_from(repeat.as_millis()).unwrap_or(u64::MAX),
+        repeat_ms: saturating_cast::<u64>(repeat.as_millis()),
         email_from: receiver.email_from,
         email_to: receiver.email_to,
     })

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use muster_system::saturating_cast;
+
 /// Slots per hash row. If attackers exhaust 5 % of them, one in 400 other callers is rejected.
 pub(super) const SLOTS: usize = 1 << 15;
 /// Hash rows. A caller has one slot in each.
@@ -100,7 +102,7 @@ fn slots(key: u64) -> [usize; HASH_ROWS] {
 }
 
 fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+    saturating_cast::<u64>(span.as_micros())
 }
 
 /// Callers whose credentials were valid before. A table of fixed size, in which a new entry may

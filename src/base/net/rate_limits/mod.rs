@@ -21,6 +21,7 @@ pub use bucket::Rate;
 use bucket::{Buckets, TrustedCallers};
 pub use client_address::{AddressRules, Network};
 pub use client_address::{display_network, forwarded_for, peer_name};
+use muster_system::saturating_cast;
 use parking_lot::{Mutex, MutexGuard};
 use rules::LIMITS;
 pub use rules::Limit;
@@ -387,7 +388,7 @@ impl RateLimits {
     pub fn check_unfinished(&self, unfinished: usize, max: usize) -> Result<(), Status> {
         let is_limited = self.with_buckets(Limit::LoginStart, |_, _| ()).is_some();
         if is_limited && unfinished >= max {
-            let wait = u64::try_from(UNFINISHED_WAIT.as_micros()).unwrap_or(u64::MAX);
+            let wait = saturating_cast::<u64>(UNFINISHED_WAIT.as_micros());
             return Err(limit_error(Limit::LoginStart)(wait));
         }
         Ok(())
@@ -403,7 +404,7 @@ impl RateLimits {
         change: impl FnOnce(&mut Buckets, u64) -> T,
     ) -> Option<T> {
         let buckets = self.0.buckets.get(limit.index())?;
-        let now = u64::try_from(self.0.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let now = saturating_cast::<u64>(self.0.started.elapsed().as_micros());
         Some(change(lock(buckets).as_mut()?, now))
     }
 }

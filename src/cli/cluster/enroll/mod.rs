@@ -288,14 +288,13 @@ impl Enrollment<'_> {
         let has_clients = !request.clients.is_empty();
         server.call(server.management().enroll(request)).await.map_err(|status| {
             let failure = fleet_failure(server, "cannot enroll the cluster at", &status);
-            if status.code() == Code::AlreadyExists && has_clients {
+            match status.code() { Code::AlreadyExists if has_clients => {
                 failure
                     .cause("a copy of a cluster needs --replace-login (in Helm, enrollment.replaceLogin)")
                     .hint("give the cluster its own client with --client-id and --replace-login")
-            } else if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
+            } Code::Unauthenticated | Code::PermissionDenied => {
                 failure.hint("ask an administrator for muster cluster enrollment-token create")
-            } else {
-                failure
+ } _ => failure,
             }
         })
     }

@@ -5,6 +5,7 @@ use muster_pachyderm::auth_v2::{
     GetRobotTokenRequest, RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest,
     RotateRootTokenRequest, WhoAmIRequest, WhoAmIResponse,
 };
+use muster_system::saturating_cast;
 use muster_text::go_duration;
 use serde::Serialize;
 
@@ -94,7 +95,7 @@ impl GetRobotToken {
                 Failure::pachctl(format!("could not parse duration {:?}: {reason}", self.ttl))
             })?;
             // 0 means unlimited, so that less than a second is rounded up.
-            i64::try_from(ttl.as_secs().max(u64::from(!ttl.is_zero()))).unwrap_or(i64::MAX)
+            saturating_cast::<i64>(ttl.as_secs().max(u64::from(!ttl.is_zero())))
         };
 
         let request = GetRobotTokenRequest { robot: self.robot, ttl };

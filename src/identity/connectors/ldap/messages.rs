@@ -4,6 +4,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use muster_system::saturating_cast;
 use tokio_util::codec::Decoder;
 
 /// Bytes of one message. Searches request only a few attributes.
@@ -115,7 +116,7 @@ fn parse_header(bytes: &[u8]) -> Option<Header> {
 
     let octets = usize::from(first & 0x7f);
     let length = rest.get(..octets)?.iter().fold(0, |sum, &octet| (sum << 8) | u64::from(octet));
-    let content_length = usize::try_from(length).unwrap_or(usize::MAX);
+    let content_length = saturating_cast::<usize>(length);
     Some(Header { tag, content_length, content_offset: 2 + octets })
 }
 

@@ -60,19 +60,24 @@ fn certificate_problem(error: &CertificateError) -> String {
         BadSignature, Expired, ExpiredContext, NotValidForName, NotValidForNameContext,
         NotValidYet, NotValidYetContext, UnknownIssuer,
     };
-    if matches!(error, UnknownIssuer | BadSignature) {
-        "its issuer is unknown: set rootCAData to the certificate of its CA".to_owned()
-    } else if matches!(error, Expired | ExpiredContext { .. }) {
-        "it has expired: renew it".to_owned()
-    } else if matches!(error, NotValidYet | NotValidYetContext { .. }) {
-        "it is not valid yet: check the clocks".to_owned()
-    } else if matches!(error, NotValidForNameContext { presented, .. } if presented.is_empty()) {
-        "it has no subject alternative name, and the common name does not count: issue a \
+    match error {
+        UnknownIssuer | BadSignature => {
+            "its issuer is unknown: set rootCAData to the certificate of its CA".to_owned()
+        }
+        Expired | ExpiredContext { .. } => "it has expired: renew it".to_owned(),
+        NotValidYet | NotValidYetContext { .. } => {
+            "it is not valid yet: check the clocks".to_owned()
+        }
+        NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "it has no subject alternative name, and the common name does not count: issue a \
          certificate with the host as an alternative name"
-            .to_owned()
-    } else if matches!(error, NotValidForName | NotValidForNameContext { .. }) {
-        format!("{error}: set host to one of its subject alternative names")
-    } else {
-        format!("{error}: replace it")
+                .to_owned()
+        }
+        NotValidForName | NotValidForNameContext { .. } => {
+            format!("{error}: set host to one of its subject alternative names")
+        }
+        _ => {
+            format!("{error}: replace it")
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use muster_log::{Grant, Person, RevokeTokensOf, TokensRemoved};
+use muster_system::saturating_cast;
 
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -105,7 +106,7 @@ impl State {
     fn end_spelling(&mut self, user: &str, caller: &Principal, ended: &mut Ended) {
         let sessions = &self.identity.sign_ins.sessions;
         let open = sessions.of_owner(user).filter_map(|id| sessions.get(id, self.time));
-        ended.sessions += u64::try_from(open.count()).unwrap_or(u64::MAX);
+        ended.sessions += saturating_cast::<u64>(open.count());
 
         let revocation =
             RevokeTokensOf { subject: user.to_owned(), at_once: TOKENS_DELETED_PER_SPELLING_MAX };

@@ -362,24 +362,27 @@ struct Ending {
 
 fn ending_of(kind: IncidentKind) -> Ending {
     use FleetEventKind::{ClusterFirstHeartbeat, ClusterFlappingEnded, ClusterRecovered};
-    if kind == IncidentKind::ClusterFlapping {
-        Ending {
+    match kind {
+        IncidentKind::ClusterFlapping => Ending {
             facts: &[ClusterFlappingEnded],
             reason: "the cluster does not change its state often any more",
+        },
+        IncidentKind::ClusterRestarting => {
+            Ending { facts: &[], reason: "the cluster does not restart any more" }
         }
-    } else if kind == IncidentKind::ClusterRestarting {
-        Ending { facts: &[], reason: "the cluster does not restart any more" }
-    } else if kind == IncidentKind::ClusterRejected {
-        Ending { facts: &[], reason: "no wrong secret arrives any more" }
-    } else if kind == IncidentKind::ClusterProbeWarning {
-        Ending { facts: &[], reason: "the agent no longer reports a warning" }
-    } else if kind == IncidentKind::ClusterUnprotected {
-        Ending { facts: &[], reason: "the cluster enforces all locks and policies again" }
-    } else {
-        Ending {
+        IncidentKind::ClusterRejected => {
+            Ending { facts: &[], reason: "no wrong secret arrives any more" }
+        }
+        IncidentKind::ClusterProbeWarning => {
+            Ending { facts: &[], reason: "the agent no longer reports a warning" }
+        }
+        IncidentKind::ClusterUnprotected => {
+            Ending { facts: &[], reason: "the cluster enforces all locks and policies again" }
+        }
+        _ => Ending {
             facts: &[ClusterRecovered, ClusterFirstHeartbeat],
             reason: "no heartbeat is missing",
-        }
+        },
     }
 }
 
@@ -393,18 +396,16 @@ fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, 
     use FleetEventKind as Event;
     let health = &cluster.health;
     let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
-    if kind == IncidentKind::ClusterFlapping {
-        warning(health.flapping, Event::ClusterFlappingStarted)
-    } else if kind == IncidentKind::ClusterRestarting {
-        warning(health.restarting, Event::ClusterRestarting)
-    } else if kind == IncidentKind::ClusterRejected {
-        warning(health.rejected, Event::ClusterSecretRejected)
-    } else if kind == IncidentKind::ClusterProbeWarning {
-        warning(health.has_probe_warning, Event::ClusterProbeWarning)
-    } else {
-        health
+    match kind {
+        IncidentKind::ClusterFlapping => warning(health.flapping, Event::ClusterFlappingStarted),
+        IncidentKind::ClusterRestarting => warning(health.restarting, Event::ClusterRestarting),
+        IncidentKind::ClusterRejected => warning(health.rejected, Event::ClusterSecretRejected),
+        IncidentKind::ClusterProbeWarning => {
+            warning(health.has_probe_warning, Event::ClusterProbeWarning)
+        }
+        _ => health
             .unprotected_cause()
-            .map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier())))
+            .map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier()))),
     }
 }
 

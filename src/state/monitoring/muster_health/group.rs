@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
+use muster_system::saturating_cast;
 
 use crate::fleet::count_licensed_clusters;
 use crate::incidents::{IncidentExt as _, IncidentHandler, resolution};
@@ -83,7 +84,7 @@ pub(super) fn plain_event(kind: FleetEventKind, severity: Severity) -> FleetEven
 /// lasts until less than 70 % are registered.
 pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
     let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
-    let supported = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+    let supported = saturating_cast::<u64>(limits::CLUSTERS_MAX);
     let licensed = state.licensing.record().and_then(|it| it.max_clusters);
     let limit = licensed.map_or(supported, |max| max.min(supported));
 

@@ -62,12 +62,16 @@ impl Installation {
         let replicas = Replicas::prepare(3, Setup::with_flags(&flags));
         fs::write(replicas.folder().join("key"), "the data key".repeat(4)).unwrap();
         let mut disks = Vec::new();
-        if fault == Fault::LowDisk {
-            for at in 0..3 {
-                disks.push(Tmpfs::mount(&replicas.data_folder(at), 360)?);
+        match fault {
+            Fault::LowDisk => {
+                for at in 0..3 {
+                    disks.push(Tmpfs::mount(&replicas.data_folder(at), 360)?);
+                }
             }
-        } else if fault == Fault::WrongClock {
-            faketime()?;
+            Fault::WrongClock => {
+                faketime()?;
+            }
+            _ => {}
         }
 
         let mut group = Installation {

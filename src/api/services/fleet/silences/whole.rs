@@ -15,6 +15,7 @@ use muster_state::level::Feature;
 use muster_state::monitoring::silences::commands::is_extended;
 use muster_state::rejection::invalid;
 use muster_state::{LogTime, State};
+use muster_system::saturating_cast;
 use muster_views::silences::message::{next_starts, to_message, to_record};
 use tonic::Status;
 
@@ -46,7 +47,7 @@ pub(crate) fn start(
         all.filter(|(id, it)| !it.is_own_registration(id) && parsed.selects(id, it)).count();
     let response = StartMaintenanceResponse {
         next_starts_local: next_starts(&parsed.silence, run.now),
-        clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
+        clusters: saturating_cast::<u64>(clusters),
         window: Some(to_message(&parsed.silence, run.now)),
         effects: request.dry_run.then(|| run.effects()),
     };

@@ -14,6 +14,7 @@ use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::silence::Silence;
+use muster_system::saturating_cast;
 use prost::Message as _;
 
 use super::muster::KnownMembers;
@@ -221,7 +222,7 @@ fn own_cluster(
     let planned = planned.filter(|it| it.silence.is_maintenance && it.selects(id, cluster));
     let next = planned.filter_map(|it| next_occurrence(&it.silence, now)).min();
 
-    let omitted_roles = u64::try_from(roles.len().saturating_sub(ROLES_MAX)).unwrap_or(u64::MAX);
+    let omitted_roles = saturating_cast::<u64>(roles.len().saturating_sub(ROLES_MAX));
     roles.truncate(ROLES_MAX);
     OwnCluster {
         id: id.to_owned(),
