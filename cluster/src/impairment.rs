@@ -21,6 +21,12 @@ impl Impairment {
     pub const FAILS_SOME_REQUESTS: Self = Self(1 << 19);
     pub const FAILS_ALL_REQUESTS: Self = Self(1 << 23);
 
+    /// The part of the sum that makes something fail.
+    #[must_use]
+    pub const fn without_minor_problems(self) -> Self {
+        Self(self.0 - self.0 % Self::FAILS_TASK.0)
+    }
+
     /// The least impairment of a replica with this disk. It applies before the application has
     /// noticed the disk, and to releases that report nothing else.
     pub const fn of_disk(disk: DiskHealth) -> Self {

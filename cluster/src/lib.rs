@@ -15,6 +15,7 @@ mod durable;
 pub mod folder;
 pub mod group;
 pub mod impairment;
+pub mod links;
 pub mod log;
 pub mod members;
 pub mod net;

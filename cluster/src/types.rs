@@ -4,8 +4,10 @@ pub use muster_system::Timestamp;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
-/// The replica of one data folder. Never zero, and never reused after the disk was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// The replica of one data folder. Never reused after the disk was lost. No replica has the default, zero.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct ReplicaId(pub u64);
 
 impl fmt::Display for ReplicaId {

@@ -95,6 +95,21 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterNoLeader",alertstate="firing",job="muster",severity="critical"}', value: 1}
 
+  - name: a broken link has one alert, also across a change of the leader
+    interval: 15s
+    input_series:
+      - {series: 'muster_replica_problem{job="muster",instance="a",problem="broken_link"}', values: 1x20 0x60}
+      - {series: 'muster_replica_problem{job="muster",instance="b",problem="broken_link"}', values: 0x21 1x20 0x38}
+      - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x80}
+      - {series: 'muster_raft_failure_tolerance{job="muster",instance="a"}', values: 0x42 1x38}
+      - {series: 'muster_raft_members{job="muster",instance="a",role="voter",state="alive"}', values: 3x80}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterLinkBroken",alertstate="firing",job="muster",replaceable="link",severity="warning"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
+
   - name: a single replica is not at risk
     interval: 15s
     input_series:

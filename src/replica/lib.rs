@@ -34,6 +34,7 @@ use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
 use muster_state::LogTime;
 use muster_state::restore::TIME_MARGIN;
 use muster_state::{State, license};
+use muster_system::saturating_cast;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -286,8 +287,16 @@ impl Replica {
     /// Milliseconds by which this machine's clock is ahead of the group's time; 0 until a leader is
     /// known. A restored group starts [`TIME_MARGIN`] ahead, which is not an error.
     pub fn clock_ahead(&self) -> i64 {
-        let Some(time) = self.group.time() else { return 0 };
+        let status = self.group.status();
+        let Some(time) = status.time else { return 0 };
         let ahead = (SystemClock.now().0.cast_signed() - time.0.cast_signed()) / 1000;
+
+        // The group's time is as old as the leader's last message, which makes a right clock look ahead.
+        let delay_max = saturating_cast::<i64>(status.time_delay_max.as_millis());
+        if ahead > 0 && ahead.saturating_sub(delay_max) <= health::CLOCK_SKEW_MAX_MS {
+            return (ahead - delay_max).max(0);
+        }
+
         let is_restored = self.group.with_local(|state| state.quarantine().is_active());
         let margin = i64::try_from(TIME_MARGIN.as_secs() * 1000).unwrap_or_default();
         if is_restored && (-margin..0).contains(&ahead) { 0 } else { ahead }

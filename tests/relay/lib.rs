@@ -6,7 +6,7 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ struct Shared {
     silent_responses_below: AtomicU64,
     /// For each connection and direction; 0 is unlimited.
     bytes_per_second: AtomicU64,
+    /// A direction of a connection goes silent at its first larger piece; 0 is unlimited.
+    packet_bytes_max: AtomicUsize,
     is_frozen: AtomicBool,
     is_dropped: AtomicBool,
 }
@@ -86,6 +88,11 @@ impl Relay {
     pub fn limit_rate(&self, bytes_per_second: u64) {
         self.shared.bytes_per_second.store(bytes_per_second, SeqCst);
     }
+
+    /// Acts like a path with this MTU: TCP delivers nothing after a lost packet. 0 ends the limit.
+    pub fn limit_packets(&self, bytes: usize) {
+        self.shared.packet_bytes_max.store(bytes, SeqCst);
+    }
 }
 
 impl Drop for Relay {
@@ -118,10 +125,12 @@ impl Shared {
     ) {
         let is_silent = || number < silent_below.load(SeqCst);
         let mut buffer = [0; CHUNK_BYTES];
+        let mut has_lost_packet = false;
 
         while let Ok(length @ 1..) = from.read(&mut buffer) {
             self.delay(length);
-            if is_silent() {
+            has_lost_packet |= (1..length).contains(&self.packet_bytes_max.load(SeqCst));
+            if is_silent() || has_lost_packet {
                 continue;
             }
             if to.write_all(buffer.get(..length).unwrap_or_default()).is_err() {

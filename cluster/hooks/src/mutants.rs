@@ -26,6 +26,8 @@ macro_rules! mutants {
         $($(#[doc = $volume_doc:literal])+ $volume:ident,)+
         ;
         $($(#[doc = $restart_doc:literal])+ $restart:ident,)+
+        ;
+        $($(#[doc = $link_doc:literal])+ $link:ident,)+
     ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,7 @@ macro_rules! mutants {
             $($(#[doc = $management_doc])+ $management,)+
             $($(#[doc = $volume_doc])+ $volume,)+
             $($(#[doc = $restart_doc])+ $restart,)+
+            $($(#[doc = $link_doc])+ $link,)+
         }
 
         impl Mutant {
@@ -49,6 +52,8 @@ macro_rules! mutants {
             pub const VOLUMES: &[Mutant] = &[$(Mutant::$volume,)+];
             /// Those that the model of rollouts and evictions must detect.
             pub const RESTARTS: &[Mutant] = &[$(Mutant::$restart,)+];
+            /// Those that the model of broken links must detect.
+            pub const LINKS: &[Mutant] = &[$(Mutant::$link,)+];
         }
     };
 }
@@ -200,4 +205,14 @@ mutants! {
     LeaseLapsesEarly,
     /// Stopping voters ignore how long the others have waited.
     WaitingVotersOvertaken,
+    ;
+    // Broken links.
+    /// A broken link opens no incident.
+    LinksUnreported,
+    /// The incident of a broken link ends while one end is down.
+    UnknownLinkWorks,
+    /// A replica gets the status of a peer only from that peer itself.
+    StatusNotRelayed,
+    /// A follower counts towards the redundancy if it reaches the leader.
+    FollowerLinksIgnored,
 }

@@ -234,6 +234,7 @@ async fn query_peers(
             member: None,
             process: None,
             dialled: String::new(),
+            relay_to: None,
         };
         requests.spawn(async move {
             let response = connection::request_info(

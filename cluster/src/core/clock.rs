@@ -31,7 +31,7 @@ const MAX_UNSET_CLOCK: u64 = 365 * MAX_SLEW_OFFSET;
 /// The voters' clocks are ahead of log time if they differ from it by more than this.
 const MAX_CLOCK_OFFSET: u64 = SECOND;
 
-/// The wall clock of another replica, and the local monotonic clock when it was received.
+/// A time of another replica, and the local monotonic clock to which it belongs.
 #[derive(Clone, Copy, Debug)]
 struct PeerClock {
     wall: u64,
@@ -55,6 +55,12 @@ pub(super) struct GroupClock {
     /// The voters' time, if an operator must accept it.
     unaccepted: Option<u64>,
     peer_clocks: BTreeMap<ReplicaId, PeerClock>,
+    /// When this follower sent the ping that the leader has answered since its last time.
+    answered_ping: Option<u64>,
+    /// Log time is not later than this.
+    upper_bound: Option<PeerClock>,
+    /// How far `time` may be behind, because the leader's message was delayed.
+    delay_max: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +74,30 @@ pub(super) struct ClockContext<'a> {
 }
 
 impl GroupClock {
-    pub(super) fn set_time(&mut self, time: Timestamp, now: ClockReading) {
+    /// `sent_at` is the monotonic clock at which this follower sent the ping.
+    pub(super) fn note_leader_response(&mut self, sent_at: u64) {
+        self.answered_ping = Some(sent_at);
+    }
+
+    /// Takes the leader's time from a message, which may have waited in a queue or for a paused process.
+    pub(super) fn follow(&mut self, time: Timestamp, now: ClockReading) {
+        // Messages arrive in order, so the leader has read this time after the ping was sent.
+        if let Some(sent_at) = self.answered_ping.take() {
+            self.upper_bound = Some(PeerClock { wall: time.0, received_at: sent_at });
+        }
+        let latest = self.upper_bound.map_or(time.0, |bound| bound.now(now.monotonic));
+
+        self.set_time(time, now);
+        self.delay_max = latest.saturating_sub(time.0);
+        // If this replica is elected next, it may make up for the delay at once.
+        self.slew_budget = self.slew_budget.max(self.delay_max);
+    }
+
+    pub(super) fn delay_max(&self) -> u64 {
+        self.delay_max
+    }
+
+    fn set_time(&mut self, time: Timestamp, now: ClockReading) {
         self.time = Some(time.0);
         self.at = now.monotonic;
         self.slew_budget = SLEW_BURST;
@@ -109,6 +138,10 @@ impl GroupClock {
             return now.wall;
         }
 
+        self.answered_ping = None;
+        self.upper_bound = None;
+        self.delay_max = 0;
+
         let median = self.median(context, now);
         let Some(time) = self.time else { return self.initialize(median, context, now) };
         let clock = median.unwrap_or(now.wall.0);
@@ -121,7 +154,9 @@ impl GroupClock {
             monotonic
         } else {
             // If log time is ahead of the clocks, it runs at half speed instead of stopping.
-            let earliest = monotonic - (elapsed / 2).min(monotonic - context.newest_timestamp.0);
+            // After a pause, it first reads old reports of the clocks, so one step may lose only little.
+            let loss_max = (elapsed / 2).min(SLEW_BURST);
+            let earliest = monotonic - loss_max.min(monotonic - context.newest_timestamp.0);
             clock.clamp(earliest, latest)
         };
 
@@ -289,6 +324,29 @@ mod tests {
         leader.at(2000, [days(90); 3]);
         assert_eq!(leader.at(2001, [days(90); 3]), days(90));
         assert_eq!(leader.clock.unaccepted(), None);
+    }
+
+    #[test]
+    fn old_reports_after_a_pause_of_the_leader_do_not_set_log_time_back() {
+        let mut leader = Leader::new();
+        leader.at(0, [0; 3]);
+        let pause = 15 * SECOND.cast_signed();
+        assert_eq!(leader.at(15, [0, -pause, -pause]), -SLEW_BURST.cast_signed());
+        assert_eq!(leader.at(16, [0; 3]), 0);
+    }
+
+    #[test]
+    fn a_follower_knows_how_old_the_time_of_the_leader_may_be() {
+        let at = |seconds| ClockReading { wall: Timestamp(0), monotonic: seconds * SECOND };
+        let mut follower = Leader::new();
+        follower.clock.note_leader_response(0);
+        follower.clock.follow(Timestamp(START), at(0));
+        assert_eq!(follower.clock.delay_max(), 0);
+
+        // The last message of the leader has waited while this replica was paused.
+        follower.clock.follow(Timestamp(START + SECOND), at(15));
+        assert_eq!(follower.clock.delay_max(), 14 * SECOND);
+        assert_eq!(follower.at(16, [0; 3]), 0, "as the next leader, it is not behind the clocks");
     }
 
     #[test]

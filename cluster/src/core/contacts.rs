@@ -17,10 +17,19 @@ const LIFETIME_MIN_US: u64 = 3_000_000;
 pub enum Contact {
     /// The peer responds to this replica's messages.
     BothWays,
+    /// As `BothWays`, but this replica's large messages are lost. Only the transport can tell that.
+    OnlySmall,
     /// Messages of the peer arrive, but it does not respond to those of this replica.
     OnlyInbound,
     /// Nothing arrives from the peer.
     Silent,
+}
+
+impl Contact {
+    /// Whether at least small messages pass in both directions.
+    pub fn responds(self) -> bool {
+        matches!(self, Contact::BothWays | Contact::OnlySmall)
+    }
 }
 
 /// Ticks of the last arrivals from each peer.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::message::{Kind, PeerMessage};
 use crate::disk::DiskHealth;
 use crate::impairment::Impairment;
+use crate::links::LinkTable;
 use crate::log::{EntryId, LogBatch, LogEntry};
 use crate::members::{Conf, GroupRecord, MembershipOutcome};
 use crate::net::Lane;
@@ -20,6 +21,8 @@ pub enum Input {
     Disk(DiskHealth),
     /// The weight of the problems that the application knows; none until this input reports some.
     Impairment(Impairment),
+    /// Who hears whom, as the application has collected it from the members.
+    Links(LinkTable),
     /// A message from an authenticated peer.
     Received {
         from: ReplicaId,

@@ -60,7 +60,12 @@ impl Core {
         }
 
         let is_healthier = |id| {
-            self.reported_impairment(id).is_some_and(|other| other < own || mutant!(YieldToAnyone))
+            let Some(other) = self.reported_impairment(id) else { return false };
+            // A minor problem is no reason to cut off a member.
+            if self.members_lost_by(id) > 0 {
+                return other.without_minor_problems() < own.without_minor_problems();
+            }
+            other < own || mutant!(YieldToAnyone)
         };
         let Some(to) = self.successor(|id| is_healthier(id) && self.can_take_over(id)) else {
             return false;
@@ -118,8 +123,18 @@ impl Core {
         self.controller.health_report(id).map(MemberHealthReport::impairment)
     }
 
-    /// The least impaired voter among those that are active and accepted by `may`. Among equals, it is
-    /// one that keeps up in the most preferred region, or else the one with the longest log.
+    /// The number of members that this leader reaches, and that the voter does not.
+    pub(super) fn members_lost_by(&self, id: ReplicaId) -> usize {
+        self.links.members_lost_by(id, self.config.me)
+    }
+
+    /// The best voter among those that are active and accepted by `may`. In the order of importance, it:
+    ///
+    /// 1. can serve requests,
+    /// 2. reaches the members that this leader reaches,
+    /// 3. is the least impaired,
+    /// 4. keeps up, and is in the most preferred region,
+    /// 5. has the longest log.
     pub(super) fn successor(&self, may: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
         let raft = &self.node.raft;
         let others = self.membership.conf.voters.iter().copied().filter(|id| *id != self.config.me);
@@ -134,8 +149,12 @@ impl Core {
                 record.leader_preference.regions.len()
             }
         };
+        let drawbacks = |id: ReplicaId| {
+            let fails_all_requests = impairment(id) >= Impairment::FAILS_ALL_REQUESTS;
+            (fails_all_requests, self.members_lost_by(id), impairment(id), rank(id))
+        };
         let candidates = others.filter(|id| self.is_active(*id) && may(*id));
-        candidates.max_by_key(|id| (Reverse((impairment(*id), rank(*id))), matched(*id), id.0))
+        candidates.max_by_key(|id| (Reverse(drawbacks(*id)), matched(*id), id.0))
     }
 
     /// Whether a member responds to this leader. The flag of raft-rs is not sufficient: it is

@@ -58,7 +58,7 @@ impl Core {
         if self.leadership.leader != Some(from) {
             return;
         }
-        self.clock.set_time(Timestamp(told.time), self.now);
+        self.clock.follow(Timestamp(told.time), self.now);
         // A new leader has received no messages yet.
         self.ticks_without_leader_contact = told.ticks_since_contact.unwrap_or(0);
         self.missing_entries = told.missing_entries;

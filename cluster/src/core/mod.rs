@@ -85,6 +85,7 @@ pub use timers::TimeoutTicks;
 use crate::client_sessions;
 use crate::disk::DiskHealth;
 use crate::impairment::Impairment;
+use crate::links::LinkTable;
 use crate::log::LoadedLog;
 pub use crate::members::Formats;
 use crate::members::StoredConf;
@@ -175,6 +176,7 @@ pub struct Core {
     suspected_leader: Option<ReplicaId>,
     disk: DiskHealth,
     impairment: Impairment,
+    links: LinkTable,
     /// A leader that has stepped down does not campaign before this tick.
     abstains_until: u64,
     longer_log: LongerLog,
@@ -231,6 +233,7 @@ impl Core {
             suspected_leader: None,
             disk: DiskHealth::Healthy,
             impairment: Impairment::NONE,
+            links: LinkTable::default(),
             abstains_until: 0,
             longer_log: LongerLog::default(),
             dropped_messages: 0,
@@ -293,6 +296,7 @@ impl Core {
             Input::Tick => self.tick(out),
             Input::Disk(health) => self.disk = health,
             Input::Impairment(impairment) => self.impairment = impairment,
+            Input::Links(links) => self.links = links,
             Input::Received { from, payload } => self.handle_payload(from, payload, out)?,
             Input::PeerUp(peer) => self.handle_peer_up(peer, out),
             Input::PeerDown(peer) => self.handle_peer_down(peer),

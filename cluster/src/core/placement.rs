@@ -85,6 +85,7 @@ impl Core {
         record.preference_rank(id) < record.preference_rank(self.config.me)
             && self.readiness_problem(id, now).is_none()
             && self.controller.health_report(id).is_some_and(|report| report.reaches_quorum)
+            && self.members_lost_by(id) == 0
             && self.reported_impairment(id).is_some_and(|other| other <= self.own_impairment())
     }
 

@@ -142,6 +142,9 @@ impl Core {
         if self.node.raft.state == StateRole::Leader && self.membership.conf.contains(from) {
             self.controller.record_health_report(from, report);
             if let Some(clock) = report.clock {
+                // The report has taken up to one round trip, which is no difference of the clocks.
+                let delay_max = self.round_trips.latest(from).unwrap_or(0);
+                let clock = self.now.wall.0.clamp(clock, clock.saturating_add(delay_max));
                 self.clock.set_peer_clock(from, Timestamp(clock), self.now);
             }
         }

@@ -35,6 +35,11 @@ impl RoundTrips {
         self.peers.get(&peer)?.samples.iter().min().copied()
     }
 
+    /// The latest sample, which includes the time in queues.
+    pub(super) fn latest(&self, peer: ReplicaId) -> Option<u64> {
+        self.peers.get(&peer)?.samples.back().copied()
+    }
+
     /// Like [`RoundTrips::to`], once a few slow samples cannot distort it.
     fn stable(&self, peer: ReplicaId) -> Option<u64> {
         let is_stable = self.peers.get(&peer)?.samples.len() >= SAMPLES / 2;
@@ -85,6 +90,9 @@ impl Core {
         // A ping with a time in the future was sent by a previous process.
         let Some(sample) = self.now.monotonic.checked_sub(pong.sent_us) else { return };
         self.contacts.note_response(from, self.ticks);
+        if self.leadership.leader == Some(from) {
+            self.clock.note_leader_response(pong.sent_us);
+        }
 
         let peer = self.round_trips.peers.entry(from).or_default();
         // After a pause, a peer responds to several pings at once: that is one sample.
@@ -108,6 +116,12 @@ impl Core {
         let to_leader = self.leadership.leader.and_then(|leader| self.round_trips.stable(leader));
         let to_leader = to_leader.filter(|micros| *micros >= LOCAL_ROUND_TRIP_US);
         self.membership.record.round_trip_us.max(to_leader.unwrap_or(0))
+    }
+
+    /// The round trip that a request to any peer should expect at the moment.
+    pub(super) fn slowest_round_trip(&self) -> u64 {
+        let latest = self.round_trips.peers.keys().filter_map(|id| self.round_trips.latest(*id));
+        latest.fold(self.write_round_trip(), u64::max)
     }
 
     pub(super) fn reaches_quorum(&self) -> bool {

@@ -202,6 +202,11 @@ impl SnapshotTransfers {
         self.receiving.as_ref().is_some_and(|it| it.offer.meta == *meta && it.next > 0)
     }
 
+    /// The number of chunks that have arrived, if this replica is receiving a snapshot.
+    pub(super) fn received_chunks(&self) -> Option<u64> {
+        self.receiving.as_ref().map(|receiving| receiving.next)
+    }
+
     /// The tick of the last progress of a transfer from this peer; now, while it is synced.
     pub(super) fn last_progress(&self, from: ReplicaId, tick: u64) -> Option<u64> {
         let receiving = self.receiving.as_ref().filter(|it| it.offer.from == from)?;

@@ -32,17 +32,23 @@ pub struct CoreStatus {
     pub dropped_messages: u64,
     /// Log time; `None` until the leader has sent it.
     pub time: Option<Timestamp>,
+    /// How many microseconds `time` may be behind, because messages take time.
+    pub time_delay_max_us: u64,
     /// The voters' time, if an operator must accept it before log time steps to it.
     pub unaccepted_clock: Option<Timestamp>,
     /// Ticks since the leader last received a message of this replica; 0 on the leader.
     pub ticks_without_leader_contact: u64,
     /// Entries that this replica lacked when the leader last reported it; 0 on the leader.
     pub missing_entries: u64,
+    /// The chunks that have arrived of a snapshot that this replica is receiving.
+    pub snapshot_chunks: Option<u64>,
     pub formats: Formats,
     pub timeouts: TimeoutTicks,
     /// The longest round trip that a write of this replica waits for, in microseconds; 0 in a local
     /// network.
     pub write_round_trip_us: u64,
+    /// The slowest current round trip to any peer, including the time in queues.
+    pub slowest_round_trip_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,12 +116,15 @@ impl Core {
             is_partly_applied: self.membership.record.is_partly_applied(conf),
             dropped_messages: self.dropped_messages,
             time: self.clock.follower_time(self.now),
+            time_delay_max_us: self.clock.delay_max(),
             unaccepted_clock: if leads { self.clock.unaccepted() } else { None },
             ticks_without_leader_contact: if leads { 0 } else { self.ticks_without_leader_contact },
             missing_entries: if leads { 0 } else { self.missing_entries },
+            snapshot_chunks: self.transfers.received_chunks(),
             formats: self.membership.record.formats,
             timeouts: self.timeouts(),
             write_round_trip_us: self.write_round_trip(),
+            slowest_round_trip_us: self.slowest_round_trip(),
         }
     }
 }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -189,6 +189,10 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
     fn log_extent(&self) -> LogExtent {
         let core = &self.0.status.load().core;
         LogExtent { end: core.last_index, stored: core.stored_index }
+    }
+
+    fn round_trip(&self) -> Duration {
+        Duration::from_micros(self.0.status.load().core.slowest_round_trip_us)
     }
 
     fn peer_stored(&self, index: u64) {

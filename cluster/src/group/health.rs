@@ -14,6 +14,7 @@ use prost::Message as _;
 use super::Group;
 use crate::core::Input;
 use crate::impairment::Impairment;
+use crate::links::LinkTable;
 use crate::net::Lane;
 use crate::state_machine::StateMachine;
 use crate::types::ReplicaId;
@@ -94,6 +95,11 @@ impl<M: StateMachine> Group<M> {
 
     pub fn set_impairment(&self, impairment: Impairment) {
         self.inner.shared.inbox.push(Input::Impairment(impairment));
+    }
+
+    /// Keeps transfers of the leadership from cutting off members.
+    pub fn set_links(&self, links: LinkTable) {
+        self.inner.shared.inbox.push(Input::Links(links));
     }
 
     /// A suspended replica rejects reads and commands. It still votes and stores the log.

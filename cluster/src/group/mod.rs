@@ -144,6 +144,8 @@ pub struct GroupStatus {
     pub is_partly_applied: bool,
     /// The current log time; `None` until a leader has reported it.
     pub time: Option<Timestamp>,
+    /// How far `time` may be behind, because the leader's messages take time.
+    pub time_delay_max: Duration,
     /// The time of the voters' clocks, if an operator must accept it before log time jumps to it;
     /// known to the leader.
     pub unaccepted_clock: Option<Timestamp>,
@@ -151,6 +153,8 @@ pub struct GroupStatus {
     pub time_since_leader_contact: Duration,
     /// Number of entries that this replica lacks, as reported by the leader.
     pub missing_entries: u64,
+    /// The chunks that have arrived of a snapshot that this replica is receiving.
+    pub snapshot_chunks: Option<u64>,
     /// Peers of a release before 0.6.0 have accepted a copy of the data folder instead.
     pub superseded: bool,
     pub formats: Formats,
@@ -400,6 +404,12 @@ impl<M: StateMachine> Group<M> {
         let mut members = Vec::with_capacity(group.members.len());
         for record in group.members.values() {
             let seen = status.core.members.iter().find(|seen| seen.id == record.member.id);
+            let mut contact = seen.and_then(|seen| seen.contact);
+            if contact == Some(Contact::BothWays)
+                && self.inner.peers.loses_large_messages(record.member.id)
+            {
+                contact = Some(Contact::OnlySmall);
+            }
             members.push(GroupMemberStatus {
                 member: record.member.clone(),
                 placement: record.placement.clone(),
@@ -407,7 +417,7 @@ impl<M: StateMachine> Group<M> {
                 is_voter: record.role == MemberRole::Voter,
                 matched: seen.and_then(|seen| seen.matched),
                 contact_age: seen.and_then(|seen| seen.last_contact).map(age),
-                contact: seen.and_then(|seen| seen.contact),
+                contact,
                 promotion_blocker: seen.and_then(|seen| seen.promotion_blocker),
             });
         }
@@ -432,10 +442,12 @@ impl<M: StateMachine> Group<M> {
             is_joint: status.core.is_joint,
             is_partly_applied: status.core.is_partly_applied,
             time: status.log_time(),
+            time_delay_max: Duration::from_micros(status.core.time_delay_max_us),
             unaccepted_clock: status.core.unaccepted_clock,
             time_since_leader_contact: self.inner.timers.tick
                 * saturating_cast::<u32>(status.core.ticks_without_leader_contact),
             missing_entries: status.core.missing_entries,
+            snapshot_chunks: status.core.snapshot_chunks,
             superseded: !shared
                 .rejected_by
                 .lock()
@@ -472,8 +484,7 @@ impl<M: StateMachine> Group<M> {
         self.inner.shared.status.load().log_time()
     }
 
-    /// Transfers leadership to `to`, or to the voter with the most log entries. Works on any
-    /// replica.
+    /// Transfers leadership to `to`, or to the most suitable voter. Works on any replica.
     pub async fn transfer_leader(
         &self,
         to: Option<ReplicaId>,

@@ -10,7 +10,7 @@ use super::Group;
 use crate::copies::Admission;
 use crate::net::{Newcomer, NoStatus};
 use crate::state_machine::StateMachine;
-use crate::types::GroupMember;
+use crate::types::{GroupMember, ReplicaId};
 
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
@@ -49,13 +49,23 @@ impl<M: StateMachine> Group<M> {
         Admission::Admitted
     }
 
-    /// Whether peers have connected to this replica at the address in its settings.
-    pub async fn is_own_address_confirmed(&self) -> bool {
-        self.inner.peers.is_announced_address_confirmed().await
+    /// Whether a peer has connected to this replica at the address in its settings. If other regions have
+    /// voters, the peer must be in another region, because a name may work only within its own.
+    pub fn is_own_address_confirmed(&self) -> bool {
+        let record = self.record();
+        let own_region = record.region(self.inner.shared.me);
+        let is_remote =
+            |id: ReplicaId| !record.region(id).is_empty() && record.region(id) != own_region;
+
+        let witnesses = self.inner.peers.address_witnesses();
+        if record.voters().any(|voter| is_remote(voter.member.id)) {
+            return witnesses.into_iter().any(is_remote);
+        }
+        !witnesses.is_empty()
     }
 
-    /// Requests the status of all other members; each request times out after `limit`.
-    pub async fn request_peer_status(&self, limit: Duration) -> Vec<PeerStatus> {
+    /// Requests the status of all other members. That takes longer on slow links, but at most 8 seconds.
+    pub async fn request_peer_status(&self) -> Vec<PeerStatus> {
         let me = self.inner.shared.me;
         let mut requests = JoinSet::new();
         for member in self.record().member_addresses() {
@@ -64,7 +74,7 @@ impl<M: StateMachine> Group<M> {
             }
             let peers = self.inner.peers.clone();
             requests.spawn(async move {
-                let report = peers.request_status(&member, limit).await;
+                let report = peers.request_status(&member).await;
                 PeerStatus { member, status: report }
             });
         }

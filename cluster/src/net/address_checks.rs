@@ -4,7 +4,7 @@
 //! replica's own connections, and forget both when they restart. So a peer that reads an unrecorded
 //! address in a hello sends an information request there, which names that address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Peers;
-use super::connection::ConnectionError;
 use super::hello::{Hello, InfoRequest};
 use super::peer_connections::PeerConnections;
 use crate::types::{GroupMember, ReplicaId};
@@ -25,15 +24,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 pub(super) struct AddressChecks {
     /// The address in the last hello of each peer, until this replica has connected there.
     announced: watch::Sender<BTreeMap<ReplicaId, String>>,
-    witnesses: Mutex<BTreeMap<ReplicaId, Witness>>,
-}
-
-/// What a peer has shown about the address that this replica announces.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Witness {
-    HasConnected,
-    /// A release before 0.10.0 does not tell which address it has used.
-    CannotTell,
+    /// The peers that have connected to the address that this replica announces.
+    witnesses: Mutex<BTreeSet<ReplicaId>>,
 }
 
 impl AddressChecks {
@@ -43,8 +35,6 @@ impl AddressChecks {
             self.announced.send_modify(|announced| {
                 announced.insert(peer, hello.address.clone());
             });
-        } else {
-            self.witnesses().insert(peer, Witness::CannotTell);
         }
     }
 
@@ -63,11 +53,7 @@ impl AddressChecks {
         self.announced.send_if_modified(|announced| announced.remove(&peer).is_some());
     }
 
-    fn count(&self, kind: Witness) -> usize {
-        self.witnesses().values().filter(|witness| **witness == kind).count()
-    }
-
-    fn witnesses(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Witness>> {
+    fn witnesses(&self) -> MutexGuard<'_, BTreeSet<ReplicaId>> {
         self.witnesses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,31 +101,15 @@ impl PeerConnections {
     /// The caller has verified that `peer` has sent the request.
     pub(super) fn note_dialled_address(&self, peer: ReplicaId, request: &InfoRequest) {
         if request.dialled == self.announced_member().address {
-            self.address_checks.witnesses().insert(peer, Witness::HasConnected);
+            self.address_checks.witnesses().insert(peer);
         }
     }
 }
 
 impl Peers {
-    /// Whether peers have connected to this replica at the address that it announces. It takes half of
-    /// the connected peers, because a name may work only within its own region.
-    pub(crate) async fn is_announced_address_confirmed(&self) -> bool {
-        let connections = &self.shared.connections;
-        let needed = connections.connected_count().div_ceil(2).max(1);
-        let confirmations = connections.address_checks.count(Witness::HasConnected);
-        if confirmations >= needed {
-            return true;
-        }
-        if confirmations + connections.address_checks.count(Witness::CannotTell) < needed {
-            return false;
-        }
-
-        // This replica checks in place of its older peers. Many balancers drop the packets of a backend
-        // that connects to itself, so a timeout does not count against the address.
-        let me = connections.announced_member();
-        matches!(
-            connections.probe_at(&me, &me.address).await,
-            Ok(()) | Err(ConnectionError::TimedOut)
-        )
+    /// The peers that have connected to this replica at the address that it announces. A release before
+    /// 0.10.0 is never among them, because it does not tell which address it has used.
+    pub(crate) fn address_witnesses(&self) -> Vec<ReplicaId> {
+        self.shared.connections.address_checks.witnesses().iter().copied().collect()
     }
 }

@@ -26,6 +26,7 @@ impl PeerConnections {
             member: Some(hello.replica),
             process: None,
             dialled: String::new(),
+            relay_to: None,
         };
         let request = &request;
         let tls = self.local.tls.as_ref();

@@ -64,6 +64,18 @@ fn describe_frame_error(error: &FrameError) -> String {
 }
 
 impl ConnectionError {
+    /// Whether the other side has merely gone away, or is too slow.
+    pub(super) fn is_interruption(&self) -> bool {
+        match self {
+            ConnectionError::Closed | ConnectionError::TimedOut => true,
+            // rustls reports its own errors with this kind.
+            ConnectionError::Tls(error) | ConnectionError::Frame(FrameError::Io(error)) => {
+                error.kind() != std::io::ErrorKind::InvalidData
+            }
+            _ => false,
+        }
+    }
+
     pub(super) fn is_protocol_error(&self) -> bool {
         match self {
             ConnectionError::Frame(error) => !matches!(error, FrameError::Io(_)),

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::connection::{self, ByteStream, Channel, ConnectionError};
 use super::frame::FrameKind;
 use super::hello::{PROTOCOL, Reason, Welcome};
+use super::large_messages::LargeMessages;
 use super::peer_addresses::PeerAddresses;
 use super::peer_connections::PeerConnections;
 use super::send_queue::{ConnectionWriter, SendQueue};
@@ -40,6 +41,8 @@ pub(super) struct Dialler {
     pub(super) addresses: Arc<PeerAddresses>,
     pub(super) lane: Lane,
     pub(super) queue: Arc<SendQueue>,
+    /// Shared with the dialler of the other lane.
+    pub(super) large_messages: Arc<LargeMessages>,
     /// Notified when the peer connects: then the next attempt starts immediately.
     pub(super) wake: Arc<Notify>,
     pub(super) stop: CancellationToken,
@@ -65,8 +68,9 @@ impl Dialler {
                 () = self.stop.cancelled() => return,
                 opened = self.open(&address, timeout) => opened,
             };
+            let timeout_max = self.connections.local.handshake_timeout(DIAL_TIMEOUT_MAX);
             if matches!(opened, Ok(_) | Err(ConnectionError::TimedOut)) {
-                timeout = (started.elapsed() * 2).min(DIAL_TIMEOUT_MAX).max(least_timeout);
+                timeout = (started.elapsed() * 2).min(timeout_max).max(least_timeout);
             }
 
             let end = match opened {
@@ -82,7 +86,7 @@ impl Dialler {
             };
             // The path may have changed, and the probes have already taken time.
             if matches!(end, Err(ConnectionError::Silent)) {
-                timeout = timeout.max(DIAL_TIMEOUT_MAX);
+                timeout = timeout.max(timeout_max);
             }
             match end {
                 Err(error) if !self.stop.is_cancelled() => {
@@ -187,7 +191,8 @@ impl Dialler {
             return liveness::read_until_closed(from_peer).await;
         }
         let probe = || self.connections.probe(&self.peer);
-        liveness::read_acknowledgements(from_peer, &self.peer.name, probe).await
+        let note = |number| self.large_messages.note_acknowledgement(self.lane, number);
+        liveness::read_acknowledgements(from_peer, &self.peer.name, probe, note).await
     }
 
     /// Returns when the replica shuts down and the time for the last writes has passed.

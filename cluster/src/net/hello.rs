@@ -161,6 +161,9 @@ pub(crate) struct InfoRequest {
     /// The address at which a running member has dialled the receiver. Not set by releases before 0.10.0.
     #[prost(string, tag = "5")]
     pub(crate) dialled: String,
+    /// The ID of a member whose status the receiver should get for the requester.
+    #[prost(fixed64, optional, tag = "6")]
+    pub(crate) relay_to: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -230,6 +233,9 @@ pub(crate) struct InfoResponse {
     /// If the requester was removed: the addresses of the members that have its name now.
     #[prost(string, repeated, tag = "12")]
     pub(crate) successor_addresses: Vec<String>,
+    /// The status of the member in `relay_to`. Empty if that does not respond, and before release 0.11.0.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub(crate) relayed_report: bytes::Bytes,
 }
 
 /// A process with an empty data directory answers only an [`InfoRequest`] for this member, which no group

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::timeout;
 
 use super::connection::{self, ConnectionError};
@@ -12,11 +12,17 @@ use super::hello::{InfoRequest, InfoResponse, NO_REPLICA, Reason};
 use super::peer_connections::PeerConnections;
 use super::{ExcludedProcess, Exclusion, Peers};
 use crate::copies::{Admission, Phase, Responder};
-use crate::types::GroupMember;
+use crate::types::{GroupMember, ReplicaId};
 
 const RESPONDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Four round trips to another continent, with a margin.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the status of a member on a local network.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// With [`RELAY_TIME`], this stays below the timeout of the client's request.
+const STATUS_TIMEOUT_MAX: Duration = Duration::from_secs(7);
+/// How much longer a status may take that passes through another peer.
+const RELAY_TIME: Duration = Duration::from_secs(1);
 
 /// Why a member has not reported its status.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -53,6 +59,8 @@ pub struct Newcomer<'a> {
 enum Wanted {
     Identity,
     Report,
+    /// The report of this other member.
+    RelayedReport(ReplicaId),
 }
 
 impl PeerConnections {
@@ -79,6 +87,9 @@ impl PeerConnections {
         if response.name != member.name {
             return Err(ConnectionError::Rejected(Reason::WrongReplica));
         }
+        if !response.group.is_empty() && response.group != self.local.group.0.to_be_bytes() {
+            return Err(ConnectionError::Rejected(Reason::OtherGroup));
+        }
         Ok(())
     }
 
@@ -90,37 +101,76 @@ impl PeerConnections {
         limit: Duration,
     ) -> Result<InfoResponse, ConnectionError> {
         let local = &self.local;
+        let relay_to = match wanted {
+            Wanted::RelayedReport(id) => Some(id.0),
+            Wanted::Identity | Wanted::Report => None,
+        };
         let request = InfoRequest {
             requester: local.name.clone(),
             report: wanted == Wanted::Report,
             member: Some(NO_REPLICA),
             process: Some(self.process_info()),
             dialled: address.to_owned(),
+            relay_to,
         };
         let tls = local.tls.as_ref();
         let asked =
             connection::request_info(address, &local.resolver, &member.name, tls, &request, limit);
         timeout(limit, asked).await.unwrap_or(Err(ConnectionError::TimedOut))
     }
-}
 
-impl Peers {
+    /// A new connection and its request take three round trips, and one may be repeated.
+    fn status_timeout(&self) -> Duration {
+        (STATUS_TIMEOUT + 4 * self.local.events.round_trip()).min(STATUS_TIMEOUT_MAX)
+    }
+
+    /// The status of a member for a peer that cannot get it itself; empty if there is none.
+    pub(super) async fn relay_status(&self, id: ReplicaId) -> Bytes {
+        // The peer should not have to wait for a member that is known to be unreachable.
+        let Some(member) = self.connected_members().into_iter().find(|it| it.id == id) else {
+            return Bytes::new();
+        };
+        self.request_status(&member, self.status_timeout()).await.unwrap_or_default()
+    }
+
+    /// Asks all other connected peers for the status of the member.
+    async fn request_relayed_status(&self, id: ReplicaId, limit: Duration) -> Option<Bytes> {
+        let mut responses = FuturesUnordered::new();
+        for relay in self.connected_members().into_iter().filter(|it| it.id != id) {
+            for address in self.addresses(&relay) {
+                let relay = relay.clone();
+                responses.push(async move {
+                    self.request_info(&relay, &address, Wanted::RelayedReport(id), limit).await
+                });
+            }
+        }
+
+        while let Some(response) = responses.next().await {
+            if let Ok(response) = response
+                && !response.relayed_report.is_empty()
+            {
+                return Some(response.relayed_report);
+            }
+        }
+        None
+    }
+
     /// Asks at all addresses at once, because a former address may be silent.
-    pub(crate) async fn request_status(
+    async fn request_status(
         &self,
         member: &GroupMember,
         limit: Duration,
     ) -> Result<Bytes, NoStatus> {
-        let connections = &self.shared.connections;
         let ask = |address: String| async move {
-            (connections.request_info(member, &address, Wanted::Report, limit).await, address)
+            (self.request_info(member, &address, Wanted::Report, limit).await, address)
         };
         let mut responses: FuturesUnordered<_> =
-            connections.addresses(member).into_iter().map(ask).collect();
+            self.addresses(member).into_iter().map(ask).collect();
 
-        let mut failure = NoStatus::Unreachable(ConnectionError::NoAddress.to_string());
-        let new_address = connections.address_checks.unreached_address(member);
+        let mut failures = Vec::new();
+        let new_address = self.address_checks.unreached_address(member);
         while let Some((response, address)) = responses.next().await {
+            let is_recorded = address == member.address;
             let status = match response {
                 Ok(response) => self.status_in(response, member),
                 Err(error) if new_address.as_ref() == Some(&address) => {
@@ -130,19 +180,24 @@ impl Peers {
             };
             match status {
                 Ok(_) | Err(NoStatus::Starting) => return status,
-                // Any answer, and the failure of a new address, say more than a failed connection.
-                Err(other) if matches!(failure, NoStatus::Unreachable(_)) => failure = other,
-                Err(_) => {}
+                Err(failure) => failures.push((failure, is_recorded)),
             }
         }
-        Err(failure)
+
+        // Any answer, and the failure of a new address, say more than a failed connection. Among those,
+        // the recorded address says more than one that was only guessed.
+        let telling = failures.into_iter().max_by_key(|(failure, is_recorded)| {
+            (!matches!(failure, NoStatus::Unreachable(_)), *is_recorded)
+        });
+        let no_address = || NoStatus::Unreachable(ConnectionError::NoAddress.to_string());
+        Err(telling.map_or_else(no_address, |(failure, _)| failure))
     }
 
     fn status_in(&self, response: InfoResponse, member: &GroupMember) -> Result<Bytes, NoStatus> {
         if response.group.is_empty() && response.name == member.name {
             return Err(NoStatus::Empty);
         }
-        if response.group != self.shared.connections.local.group.0.to_be_bytes() {
+        if response.group != self.local.group.0.to_be_bytes() {
             return Err(NoStatus::OtherGroup);
         }
         if let Some(process) = &response.process {
@@ -159,6 +214,29 @@ impl Peers {
             return Err(NoStatus::Starting);
         }
         Ok(response.report)
+    }
+}
+
+impl Peers {
+    /// Asks the member, and if it does not answer soon, also the other peers. So all replicas get the same
+    /// statuses, whichever links are broken.
+    pub(crate) async fn request_status(&self, member: &GroupMember) -> Result<Bytes, NoStatus> {
+        let connections = &self.shared.connections;
+        let limit = connections.status_timeout();
+        let direct = connections.request_status(member, limit).shared();
+        let relayed = async {
+            // Usually the member has answered by then, and no other peer is asked.
+            drop(timeout(limit / 2, direct.clone()).await);
+            connections.request_relayed_status(member.id, limit / 2 + RELAY_TIME).await
+        };
+
+        tokio::select! {
+            biased;
+            Ok(report) = direct.clone() => Ok(report),
+            Some(report) = relayed => Ok(report),
+            // Only the direct request knows the cause.
+            else => direct.await,
+        }
     }
 
     /// Decides whether the newcomer may replace this member, and reports it if both are running.
@@ -186,7 +264,7 @@ impl Peers {
         if member.id == self.shared.connections.local.me {
             return Responder::Member;
         }
-        match self.request_status(member, RESPONDER_TIMEOUT).await {
+        match self.shared.connections.request_status(member, RESPONDER_TIMEOUT).await {
             Ok(_) | Err(NoStatus::Starting) => Responder::Member,
             Err(NoStatus::Empty | NoStatus::Outdated) => Responder::Newcomer,
             Err(_) => Responder::Nothing,

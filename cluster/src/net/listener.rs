@@ -159,9 +159,10 @@ impl PeerListener {
         let address = stream.peer_addr().map_or_else(|_| String::new(), |a| a.to_string());
         let arrivals = Arc::<Arrivals>::default();
         let stream = ObservedStream { stream, arrivals: Arc::clone(&arrivals) };
+        let limit = self.connections.local.handshake_timeout(HANDSHAKE_TIMEOUT);
         let handshake = tokio::select! {
             () = replaced.cancelled() => Err(ConnectionError::TimedOut),
-            handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)) => {
+            handshake = tokio::time::timeout(limit, self.handshake(stream)) => {
                 handshake.unwrap_or(Err(ConnectionError::TimedOut))
             }
         };
@@ -182,6 +183,11 @@ impl PeerListener {
             Ok(None) | Err(ConnectionError::Rejected(Reason::NotBootstrapped)) => return,
             // That is how balancers check the health of a port.
             Err(_) if !arrivals.has_any() => return,
+            // A status request is abandoned once another one has succeeded. A dialler logs its own failure.
+            Err(error) if error.is_interruption() => {
+                tracing::debug!(address, %error, "connection to the peer port ended early");
+                return;
+            }
             Err(error) => {
                 if self.log_throttle.should_log(&error.to_string(), Instant::now()) {
                     tracing::warn!(address, %error, "connection to the peer port failed");
@@ -211,10 +217,14 @@ impl PeerListener {
         let authorized = match first.kind {
             FrameKind::InfoRequest => {
                 let request = InfoRequest::decode(first.payload)?;
+                let mut response = self.info_response(&request, source);
                 if let Some(peer) = self.requesting_peer(&request, certificate.as_ref()) {
                     self.connections.note_dialled_address(peer, &request);
+                    if let Some(id) = request.relay_to {
+                        response.relayed_report =
+                            self.connections.relay_status(ReplicaId(id)).await;
+                    }
                 }
-                let response = self.info_response(&request, source);
                 connection::send(&mut channel, FrameKind::InfoResponse, &response).await?;
                 return Ok(None);
             }

@@ -50,20 +50,25 @@ impl Probes {
 }
 
 /// Reads acknowledgements until the connection is closed or dead. `probe` succeeds if the peer answers on
-/// a new connection.
+/// a new connection. `note` gets the number of each acknowledgement, from 1.
 pub(super) async fn read_acknowledgements<F>(
     mut from_peer: impl AsyncRead + Unpin,
     peer: &str,
     probe: impl Fn() -> F,
+    note: impl Fn(u64),
 ) -> ConnectionError
 where
     F: Future<Output = Result<(), ConnectionError>>,
 {
+    let mut count = 0;
     loop {
         tokio::select! {
             biased;
             read = read_byte(&mut from_peer) => match read {
-                Ok(ACKNOWLEDGEMENT) => {}
+                Ok(ACKNOWLEDGEMENT) => {
+                    count += 1;
+                    note(count);
+                }
                 Ok(_) => return ConnectionError::UnexpectedFrame,
                 Err(error) => return error,
             },

@@ -31,6 +31,7 @@ pub mod frame;
 pub(crate) mod hello;
 mod inbound;
 mod inquiry;
+mod large_messages;
 mod listener;
 pub mod liveness;
 mod peer_addresses;
@@ -51,6 +52,9 @@ pub use tls::{PeerTls, PeerTlsError};
 
 /// The maximum payload of a frame in bytes.
 pub const MAX_PAYLOAD: usize = 8 << 20;
+
+/// Timeouts grow with the round trip up to this one. A longer one was rather a pause of the peer.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
@@ -97,6 +101,10 @@ pub trait PeerEvents: Send + Sync + 'static {
     }
     fn log_extent(&self) -> LogExtent {
         LogExtent::default()
+    }
+    /// The slowest current round trip to a peer.
+    fn round_trip(&self) -> Duration {
+        Duration::ZERO
     }
     /// A peer has reported this [`LogExtent::stored`].
     fn peer_stored(&self, _index: u64) {}
@@ -172,6 +180,13 @@ struct LocalReplica {
     events: Arc<dyn PeerEvents>,
 }
 
+impl LocalReplica {
+    /// The timeout for a handshake, which takes three round trips: `usual`, or more on a slow network.
+    fn handshake_timeout(&self, usual: Duration) -> Duration {
+        usual.max(5 * self.events.round_trip().min(ROUND_TRIP_MAX))
+    }
+}
+
 impl Peers {
     /// Starts to answer questions on the current tokio runtime; returns immediately. Connections to
     /// peers wait for [`Peers::connect`].
@@ -232,6 +247,11 @@ impl Peers {
 
     pub(crate) fn excluded(&self) -> Vec<ExcludedProcess> {
         self.shared.inbound.excluded()
+    }
+
+    /// Whether only this replica's small messages reach the peer.
+    pub(crate) fn loses_large_messages(&self, peer: ReplicaId) -> bool {
+        self.shared.connections.loses_large_messages(peer)
     }
 
     /// Connects to new and moved members, and disconnects replicas that are not members.

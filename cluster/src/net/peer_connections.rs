@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 use super::address_checks::AddressChecks;
 use super::dialler::Dialler;
 use super::hello::{Hello, PROTOCOL, ProcessInfo, Reason};
+use super::large_messages::LargeMessages;
 use super::peer_addresses::PeerAddresses;
 use super::send_queue::{Route, SendQueue};
 use super::start_check::ProbeTarget;
@@ -63,6 +64,7 @@ struct Peer {
     unlisted_revision: Option<u64>,
     addresses: Arc<PeerAddresses>,
     lanes: BTreeMap<Lane, PeerLane>,
+    large_messages: Arc<LargeMessages>,
     stop: CancellationToken,
 }
 
@@ -217,11 +219,15 @@ impl PeerConnections {
         self.read().peers.is_empty()
     }
 
-    /// The number of peers to which this replica can send at the moment.
-    pub(super) fn connected_count(&self) -> usize {
-        let table = self.read();
-        let lanes = table.peers.values().filter_map(|peer| peer.lanes.get(&Lane::Control));
-        lanes.filter(|lane| lane.queue.is_open()).count()
+    /// The peers to which this replica can send at the moment.
+    pub(super) fn connected_members(&self) -> Vec<GroupMember> {
+        let is_open =
+            |peer: &&Peer| peer.lanes.get(&Lane::Control).is_some_and(|lane| lane.queue.is_open());
+        self.read().peers.values().filter(is_open).map(|peer| peer.member.clone()).collect()
+    }
+
+    pub(super) fn loses_large_messages(&self, id: ReplicaId) -> bool {
+        self.read().peers.get(&id).is_some_and(|peer| peer.large_messages.are_lost())
     }
 
     pub(super) fn listed_members(&self) -> Vec<GroupMember> {
@@ -244,6 +250,7 @@ impl PeerConnections {
         let mut lanes = BTreeMap::new();
         let configured = self.configured_addresses.get(&member.name).map_or(&[][..], Vec::as_slice);
         let addresses = Arc::new(PeerAddresses::new(&member.address, configured));
+        let large_messages = Arc::<LargeMessages>::default();
 
         for lane in [Lane::Control, Lane::Bulk] {
             let queue = Arc::new(SendQueue::default());
@@ -255,6 +262,7 @@ impl PeerConnections {
                 addresses: Arc::clone(&addresses),
                 lane,
                 queue,
+                large_messages: Arc::clone(&large_messages),
                 wake,
                 stop: stop.clone(),
             };
@@ -264,7 +272,7 @@ impl PeerConnections {
         let checks = Arc::clone(self).check_announced_addresses(member.clone());
         self.spawn("peer-dialler", stop.clone().run_until_cancelled_owned(checks).map(drop));
 
-        Peer { member, unlisted_revision, addresses, lanes, stop }
+        Peer { member, unlisted_revision, addresses, lanes, large_messages, stop }
     }
 
     pub(super) fn addresses(&self, member: &GroupMember) -> Vec<String> {

@@ -35,7 +35,8 @@ pub(super) fn remedy(error: &Error) -> Option<&'static str> {
 fn certificate_remedy(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "the certificate has expired: renew it (muster tls add)"
+            "the certificate has expired: renew it with muster tls renew DIR, and install the new \
+             files"
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "the certificate is not valid yet: check the clocks"

@@ -197,6 +197,7 @@ impl PeerConnections {
             member: Some(local.me.0),
             process: Some(self.process_info()),
             dialled: String::new(),
+            relay_to: None,
         };
         let response = connection::request_info(
             &target.address,

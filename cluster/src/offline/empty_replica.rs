@@ -140,6 +140,7 @@ impl EmptyReplica {
             member: Some(NO_REPLICA),
             process: None,
             dialled: String::new(),
+            relay_to: None,
         };
         let tls = self.tls.as_ref();
         let response =
@@ -176,6 +177,7 @@ impl EmptyReplica {
             member: None,
             process: None,
             dialled: String::new(),
+            relay_to: None,
         };
         let response = connection::request_info(
             address,

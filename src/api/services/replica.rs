@@ -9,7 +9,7 @@ use muster_actors::backup::BackUpSoon;
 use muster_actors::context::ServerContext;
 use muster_actors::identity::ReencryptSecrets;
 use muster_base::release::Release;
-use muster_cluster::group::{GroupMemberStatus, RaftRole};
+use muster_cluster::group::{GroupMemberStatus, PeerStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
 use muster_cluster::net::NoStatus;
 use muster_cluster::snapshot::SnapshotMeta;
@@ -43,12 +43,6 @@ const CHUNK_BYTES: u32 = 256 * 1024;
 
 /// Maximum size of a report to a peer: a frame of an unauthenticated connection holds 16 KiB.
 const REPORT_BYTES_MAX: usize = 12 * 1024;
-
-/// The timeout for a status request to the peers.
-const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// For a round trip to a majority of the voters.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects the diagnostic data of this replica; may block.
 pub type DiagnosticsSource = Arc<dyn Fn(DiagnosticsRequest) -> DiagnosticsResponse + Send + Sync>;
@@ -106,9 +100,8 @@ impl ReplicaService {
     }
 }
 
-/// The reports of all members, ordered by name. Each peer is asked now.
-async fn member_reports(server: &ServerContext, local: &ReplicaInfo) -> Vec<Report> {
-    let reports = server.replica.group().request_peer_status(PEER_STATUS_TIMEOUT).await;
+/// The reports of all members, ordered by name.
+fn member_reports(local: &ReplicaInfo, reports: &[PeerStatus]) -> Vec<Report> {
     let replicas = local.members.iter().map(|it| {
         let id = it.member.id.to_string();
         let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
@@ -144,8 +137,10 @@ async fn member_reports(server: &ServerContext, local: &ReplicaInfo) -> Vec<Repo
 pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
     // Before the peers respond, so that no uptime looks shorter than it is.
     let asked = server.now();
+    let peers = server.replica.group().request_peer_status().await;
+    // After the wait, in which this replica may have lost its leader.
     let local = server.replica.info();
-    let replicas = member_reports(server, &local).await;
+    let replicas = member_reports(&local, &peers);
 
     let group = server.replica.group();
     let record = group.record();
@@ -169,33 +164,11 @@ pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
         confirmed_leader: None,
         restart_lease_holder: String::new(),
     };
-    if group_health::evaluate(&report).leader.is_none() {
-        report.confirmed_leader = confirm_leader(server, &report, &local.id).await;
-    }
+    report.confirmed_leader = group_health::confirmed_leader(&report);
     let state = server.reader.local();
     let holder = Turns::new(state.restart_lease(), &report, asked).holder();
     report.restart_lease_holder = holder.unwrap_or_default();
     GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
-}
-
-/// Status requests need new connections, which can fail while those of Raft still work.
-async fn confirm_leader(
-    server: &ServerContext,
-    report: &GroupStatus,
-    own_id: &str,
-) -> Option<String> {
-    if let Some(leader) = server.replica.group().status().leader {
-        let read = server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
-        return read.ok().map(|_| leader.to_string());
-    }
-
-    // This replica is cut off from the leader, but a peer that it reaches may not be.
-    let mut peers = report.replicas.iter().filter(|it| it.id != own_id).flat_map(|it| &it.status);
-    let follower = peers.find(|peer| {
-        let timeout_ms = peer.timeouts.unwrap_or_default().election_ms;
-        !peer.leader.is_empty() && peer.leader_seen_ms.is_some_and(|age| age < timeout_ms)
-    });
-    follower.map(|peer| peer.leader.clone())
 }
 
 /// The name and id of a replica, for the audit log.
@@ -505,6 +478,7 @@ fn contact(contact: Option<redundancy::Contact>) -> Contact {
     match contact {
         None => Contact::Unspecified,
         Some(redundancy::Contact::BothWays) => Contact::BothWays,
+        Some(redundancy::Contact::OnlySmall) => Contact::OnlySmall,
         Some(redundancy::Contact::OnlyInbound) => Contact::OnlyInbound,
         Some(redundancy::Contact::Silent) => Contact::Silent,
     }

@@ -7,6 +7,7 @@ use muster_proto::v1::{GroupStatus, TakeRestartLeaseRequest, TransferLeaderReque
 use muster_state::level::NEWEST;
 use muster_text::escape::escape;
 use muster_text::go_duration;
+use muster_views::group_health::Redundancy;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -247,6 +248,9 @@ async fn lead_with_last_pod(
     let is_replaced_early = pods().any(|(ordinal, it)| ordinal > 0 && it.id == leader);
     let last = pods().find(|(ordinal, it)| *ordinal == 0 && it.voter && is_replaced_early);
     let Some((_, last)) = last else { return Ok(()) };
+    if !Redundancy::of(group).can_replace_leader(last) {
+        return Ok(());
+    }
     let request = TransferLeaderRequest { to: last.id.clone() };
     server
         .call(server.replica().transfer_leader(request))

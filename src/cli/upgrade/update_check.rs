@@ -178,7 +178,7 @@ mod tests {
         else {
             panic!("the update may start");
         };
-        assert!(found[0].starts_with("no messages pass between"), "{found:?}");
+        assert!(found[0].starts_with("m-1 and m-2 cannot exchange"), "{found:?}");
     }
 
     #[test]

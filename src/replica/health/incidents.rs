@@ -10,7 +10,7 @@ use muster_state::incidents::IncidentExt as _;
 use tokio::time::Instant;
 
 use super::rule::Alarm;
-use super::{Concern, Delays, Episodes, HealthProblem, MemberHealth, ProblemKind};
+use super::{Concern, Delays, Episodes, HealthProblem, MemberHealth, ProblemKind, links};
 
 /// The timers of one leader, by the subjects of incidents.
 #[derive(Default)]
@@ -69,7 +69,10 @@ impl ProblemIncidents {
             }
 
             // A replica that says nothing has not recovered. Nor is anything known after a start.
-            if !concerned.any(|member| member.has_reported) || !self.present.contains_key(subject) {
+            let is_unknown = !concerned.any(|member| member.has_reported)
+                || !self.present.contains_key(subject)
+                || links::unproven_subjects(members).contains(subject);
+            if is_unknown {
                 present.insert(subject.clone());
             }
             remaining.push(subject);
@@ -175,6 +178,7 @@ fn incident_for(
             (own, Severity::Warning, delays.incident())
         }
         Alarm::GroupOutage => (None, Severity::Critical, delays.incident()),
+        Alarm::GroupRisk => (None, Severity::Warning, delays.incident()),
         Alarm::LateWarning => (own, Severity::Warning, 2 * delays.incident()),
         Alarm::Critical => (own, Severity::Critical, Duration::ZERO),
         Alarm::GroupCritical => (None, Severity::Critical, delays.leadership()),
@@ -184,7 +188,11 @@ fn incident_for(
 
     let is_about_group = matches!(
         problem.kind.rule().alarm,
-        Alarm::GroupCritical | Alarm::GroupWarning | Alarm::GroupOutage | Alarm::GroupEvent
+        Alarm::GroupCritical
+            | Alarm::GroupWarning
+            | Alarm::GroupOutage
+            | Alarm::GroupRisk
+            | Alarm::GroupEvent
     );
     let place = if replica.is_none() && !is_about_group { "all replicas: " } else { "" };
     let mut incident = LastingProblem {

@@ -45,8 +45,6 @@ macro_rules! kinds {
 const FREE_SPACE: &str = "Free some space on the disk of the data directory, or enlarge it.";
 const CHECK_DISK: &str = "Check the load of the disk, or move the data directory to a faster one.";
 const CHECK_PEER_PORT: &str = "Check the peer port between the replicas, in both directions.";
-const CHECK_LOG: &str =
-    "Check the replica's disk, and that large packets pass between the replicas (MTU).";
 const RIGHT_KEY: &str =
     "Configure the replica with the data key that encrypted the group's secrets.";
 const CORRECT_VARIABLE: &str =
@@ -127,7 +125,7 @@ kinds! {
     Lagging = "lagging" {
         scope: Summarized, alarm: Warning, readiness: Unready, impairment: NONE,
         title: "Log replication is lagging on REPLICA",
-        remedy: CHECK_LOG,
+        remedy: "Check the replica's disk, and the bandwidth between it and the leader.",
         concern: Replica, command: "muster replica describe", runbook: "MusterReplicaLagging",
     }
     /// A new group serves no client until its settings have activated auth.
@@ -140,7 +138,7 @@ kinds! {
     LogStuck = "log_stuck" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: FAILS_SOME_REQUESTS,
         title: "Log replication is stalled on REPLICA",
-        remedy: CHECK_LOG,
+        remedy: "Check the replica's disk, and that large packets pass between the replicas (MTU).",
         concern: Replica, command: "muster replica describe", runbook: "MusterReplicaLagging",
     }
     LicenseUndecryptable = "secrets_closed" {
@@ -182,6 +180,20 @@ kinds! {
         title: "The group's time is far behind the system clocks of the voters",
         remedy: "If the clocks are right, run muster replica configure --accept-clock.",
         concern: Replica, command: "muster replica describe", runbook: "Accept the clocks",
+    }
+    /// Two voters run, but cannot exchange messages. Only the leader reports it.
+    BrokenLink = "broken_link" {
+        scope: Summarized, alarm: GroupRisk, readiness: Ready, impairment: NONE,
+        title: "The link between the NAME is broken",
+        remedy: "Repair the network between these replicas, and restart none until then: the group tolerates fewer failures.",
+        concern: Replica, command: "muster replica list", runbook: "MusterLinkBroken",
+    }
+    /// The group cannot record the replica's new peer address.
+    AddressTaken = "address_taken" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "The new peer address of REPLICA is recorded for another replica",
+        remedy: "If two replicas have swapped addresses, give one of them another peer port for a moment.",
+        concern: Replica, command: "muster replica list", runbook: "Address change",
     }
     SecretsUndecryptable = "other_secrets_closed" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: FAILS_TASK,

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use muster_cluster::group::GroupMemberStatus;
+use muster_cluster::links::Contact;
 use muster_cluster::types::ReplicaId;
 use prost::Message as _;
 
 use super::certificates::ExpiringCertificate;
 use super::clocks::ClockReport;
+use super::links::{ContactReport, LinkEnd};
 use super::rule::Readiness;
 use super::{HealthProblem, ProblemKind};
 
@@ -29,7 +32,9 @@ pub struct StateDigest {
 /// A member of the group, as far as this replica knows it.
 #[derive(Clone, Debug, Default)]
 pub struct MemberHealth {
+    pub(super) id: ReplicaId,
     pub(super) name: String,
+    pub(super) peer_address: String,
     pub(super) region: String,
     pub(super) is_voter: bool,
     /// It answers this replica's messages.
@@ -40,7 +45,9 @@ pub struct MemberHealth {
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
     pub(super) api_port: u16,
-    /// The members that do not respond to its messages.
+    /// `None` for a release before 0.11.0.
+    pub(super) contacts: Option<ContactReport>,
+    /// What release 0.10.0 reports instead: the members that do not respond to it.
     pub(super) unresponsive_peers: Vec<ReplicaId>,
     /// `None` for a release that reports none.
     pub(super) observations: Option<Observations>,
@@ -78,6 +85,8 @@ struct HealthUpdate {
     observations: Option<Observations>,
     #[prost(fixed64, repeated, tag = "6")]
     unresponsive_peers: Vec<u64>,
+    #[prost(message, optional, tag = "7")]
+    contacts: Option<ContactReport>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -91,6 +100,35 @@ struct ReportedProblem {
 }
 
 impl MemberHealth {
+    /// A member before its health update is read.
+    pub fn new(status: &GroupMemberStatus) -> MemberHealth {
+        MemberHealth {
+            id: status.member.id,
+            name: status.member.name.clone(),
+            peer_address: status.member.address.clone(),
+            region: status.placement.region.clone(),
+            is_voter: status.is_voter,
+            responds: status.round_trip.is_some(),
+            ..MemberHealth::default()
+        }
+    }
+
+    /// Adds what a replica knows about itself at any time.
+    #[must_use]
+    pub fn with_report(
+        self,
+        problems: Vec<HealthProblem>,
+        contacts: ContactReport,
+    ) -> MemberHealth {
+        MemberHealth {
+            responds: true,
+            has_reported: true,
+            problems,
+            contacts: Some(contacts),
+            ..self
+        }
+    }
+
     pub(super) fn health_update(&self) -> Bytes {
         let problems = self.problems.iter().map(|problem| ReportedProblem {
             label: problem.kind.label().to_owned(),
@@ -103,7 +141,12 @@ impl MemberHealth {
             digest: self.digest.clone(),
             api_port: self.api_port.into(),
             observations: self.observations.clone(),
-            unresponsive_peers: self.unresponsive_peers.iter().map(|id| id.0).collect(),
+            unresponsive_peers: self
+                .contacts
+                .as_ref()
+                .map(ContactReport::unresponsive_peers)
+                .unwrap_or_default(),
+            contacts: self.contacts.clone(),
         };
         health_update.encode_to_vec().into()
     }
@@ -115,6 +158,7 @@ impl MemberHealth {
         self.settings = health_update.settings;
         self.digest = health_update.digest;
         self.observations = health_update.observations;
+        self.contacts = health_update.contacts;
         self.unresponsive_peers =
             health_update.unresponsive_peers.into_iter().map(ReplicaId).collect();
         self.api_port = health_update.api_port.try_into().unwrap_or_default();
@@ -123,6 +167,18 @@ impl MemberHealth {
                 self.problems.push(HealthProblem { kind, object, text });
             }
         }
+    }
+
+    /// `None` if it has not judged the peer.
+    pub(super) fn contact_with(&self, peer: ReplicaId) -> Option<Contact> {
+        match &self.contacts {
+            Some(contacts) => contacts.contact_with(peer),
+            None => self.unresponsive_peers.contains(&peer).then_some(Contact::Silent),
+        }
+    }
+
+    pub(super) fn link_end(&self) -> LinkEnd<'_> {
+        LinkEnd { name: &self.name, peer_address: &self.peer_address }
     }
 
     pub fn has(&self, problem: &HealthProblem) -> bool {

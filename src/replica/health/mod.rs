@@ -20,6 +20,8 @@ mod expected_auth;
 mod incidents;
 mod kinds;
 mod leadership;
+pub mod links;
+mod log_progress;
 mod member;
 mod problem;
 mod public_address;
@@ -37,7 +39,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
-use muster_cluster::group::Group;
+use muster_cluster::group::{Group, GroupStatus};
+use muster_cluster::links::Contact;
 use muster_cluster::types::{ReplicaId, Timestamp};
 use muster_log::IncidentKind;
 use muster_state::level::Feature;
@@ -53,11 +56,12 @@ pub use self::episodes::Episodes;
 pub use self::expected_auth::{ExpectedAuth, ServingMode};
 pub use self::incidents::ProblemIncidents;
 pub use self::kinds::ProblemKind;
+use self::links::ContactReport;
 pub use self::member::{MemberHealth, SharedSettings, StateDigest};
 pub use self::problem::{HealthProblem, RecordedProblem};
 pub use self::public_address::{FailingRoute, PublicAddress};
 pub use self::reachability::{EndpointStatus, Reachability};
-use self::redundancy::{Contact, Voter};
+use self::redundancy::Voter;
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
@@ -84,6 +88,7 @@ pub enum Check {
     Connectors,
     Directories,
     Drill,
+    Links,
     Log,
     PeerAddress,
     PublicAddress,
@@ -295,13 +300,8 @@ impl Replica {
         let status = self.group.status();
         let mut peers = Vec::new();
         for other in status.members.into_iter().filter(|other| other.member.id != status.me) {
-            let mut peer = MemberHealth {
-                name: other.member.name,
-                region: other.placement.region,
-                is_voter: other.is_voter,
-                responds: other.round_trip.is_some() || status.leader == Some(other.member.id),
-                ..MemberHealth::default()
-            };
+            let mut peer = MemberHealth::new(&other);
+            peer.responds |= status.leader == Some(other.member.id);
             if let Some(health_update) = self.group.health_update_of(other.member.id) {
                 peer.read_health_update(health_update);
                 self.flags.health.api_ports.lock().insert(peer.name.clone(), peer.api_port);
@@ -309,6 +309,18 @@ impl Replica {
             peers.push(peer);
         }
         peers
+    }
+
+    /// This replica, without the results of comparisons with its peers.
+    fn own_health(&self, status: &GroupStatus) -> MemberHealth {
+        let me = status.members.iter().find(|own| own.member.id == status.me);
+        let own = MemberHealth {
+            id: status.me,
+            name: self.name().to_owned(),
+            ..me.map(MemberHealth::new).unwrap_or_default()
+        };
+        let contacts = status.members.iter().map(|it| (it.member.id, it.contact));
+        own.with_report(self.known_problems(), ContactReport::new(contacts))
     }
 
     /// How many further voters can fail without a loss of the quorum. Only the leader knows that without
@@ -319,34 +331,19 @@ impl Replica {
             return None;
         }
 
-        let leader = status.me.to_string();
-        let mut voters = Vec::new();
-        for member in status.members.iter().filter(|member| member.is_voter) {
-            let mut health = MemberHealth::default();
-            if let Some(health_update) = self.group.health_update_of(member.member.id) {
-                health.read_health_update(health_update);
-            }
-            // Health updates do not tell which direction fails, and that does not matter for a count.
-            let unresponsive =
-                health.unresponsive_peers.iter().map(|id| (id.to_string(), Contact::Silent));
-            let mut contacts = unresponsive.collect();
-            if member.member.id == status.me {
-                health.problems = self.known_problems();
-                let members = status.members.iter();
-                contacts = members
-                    .filter_map(|it| Some((it.member.id.to_string(), it.contact?)))
-                    .collect();
-            }
-            voters.push(Voter {
-                id: member.member.id.to_string(),
-                responds: member.contact == Some(Contact::BothWays),
-                leader: Some(leader.clone()),
-                problems: health.problems.iter().map(|problem| problem.kind).collect(),
-                contacts,
-            });
-        }
+        let own = self.own_health(&status);
+        let mut members = self.peers();
+        members.push(own.clone());
+        let voter = |member: &MemberHealth| Voter {
+            id: member.id,
+            responds: own.contact_with(member.id).is_some_and(Contact::responds),
+            leader: status.leader,
+            problems: member.problems.iter().map(|problem| problem.kind).collect(),
+        };
+        let voters: Vec<_> = members.iter().filter(|member| member.is_voter).map(voter).collect();
 
-        let counted = voters.len() - redundancy::shortfalls(&voters, Some(&leader)).len();
+        let shortfalls = redundancy::shortfalls(&voters, status.leader, &links::table(&members));
+        let counted = voters.len() - shortfalls.len();
         Some(counted.saturating_sub(voters.len() / 2 + 1))
     }
 

@@ -39,6 +39,8 @@ pub(super) enum Alarm {
     GroupEvent,
     /// As `GroupCritical`, but only after the usual time, because a restart elsewhere can cause it.
     GroupOutage,
+    /// As `GroupOutage`, but a warning.
+    GroupRisk,
 }
 
 /// Whose problem it is, which decides how the health of the group lists it.

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
-use muster_cluster::core::Contact;
 use muster_cluster::group::{GroupStatus, RaftRole};
 use muster_cluster::impairment::Impairment;
 use tokio::time::Instant;
@@ -13,17 +12,14 @@ use tokio::time::Instant;
 use super::certificates::ExpiringCertificate;
 use super::clocks::{self, ClockReading, ClockReport, ClockWatch};
 use super::leadership::RecentProblems;
+use super::log_progress::LogProgress;
 use super::member::Observations;
 use super::reachability::Alternative;
 use super::settings::SettingsComparison;
 use super::states::DigestComparison;
-use super::{
-    Check, Delays, Episodes, HealthProblem, MemberHealth, ProblemKind, SharedSettings, readiness,
-};
+use super::{Check, Delays, Episodes, MemberHealth, ProblemKind, SharedSettings, links, readiness};
 use crate::Replica;
 
-/// Election timeouts for which entries may wait while none is applied.
-const STUCK_TIMEOUTS: u32 = 5;
 const SECRETS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -32,9 +28,7 @@ pub struct HealthWatch {
     settings: SettingsComparison,
     digest_comparison: Option<DigestComparison>,
     secrets_counted: Option<Instant>,
-    applied: u64,
-    /// Since when entries after `applied` have waited.
-    waiting_since: Option<Instant>,
+    log: LogProgress,
     /// Since when most voters have served more than this replica.
     outdone_since: Option<Instant>,
     clock: ClockWatch,
@@ -52,7 +46,7 @@ impl HealthWatch {
     ) -> Vec<MemberHealth> {
         let now = Instant::now();
         let status = replica.group.status();
-        replica.report(Check::Log, self.stuck_log(&status, now));
+        replica.report(Check::Log, self.log.problem(&status, now));
         if self.secrets_counted.is_none_or(|at| now - at >= SECRETS_INTERVAL) {
             self.secrets_counted = Some(now);
             replica.report(Check::Secrets, replica.secret_problems());
@@ -61,23 +55,15 @@ impl HealthWatch {
         note_responses(replica, &status, delays, now);
 
         let mut members = replica.peers();
-        let me = status.members.iter().find(|own| own.member.id == status.me);
-        let unresponsive =
-            status.members.iter().filter(|it| it.contact.is_some_and(|it| it != Contact::BothWays));
         let own = MemberHealth {
-            name: replica.name().to_owned(),
-            region: me.map(|me| me.placement.region.clone()).unwrap_or_default(),
-            is_voter: me.is_some_and(|me| me.is_voter),
-            responds: true,
-            has_reported: true,
-            problems: replica.known_problems(),
             settings,
             digest: replica.state_digest(),
             api_port: replica.identity.api_port,
-            unresponsive_peers: unresponsive.map(|it| it.member.id).collect(),
             observations: Some(self.observations(replica, &members, delays, now)),
+            ..replica.own_health(&status)
         };
         members.push(own.clone());
+        judge_links(replica, &status, &members);
         replica.report(Check::PublicAddress, replica.public_address().problems(&members));
 
         replica.report(Check::Settings, self.settings.problems(&own, &members, delays, now));
@@ -172,21 +158,6 @@ impl HealthWatch {
         }
     }
 
-    fn stuck_log(&mut self, status: &GroupStatus, now: Instant) -> Option<HealthProblem> {
-        let has_progressed = std::mem::replace(&mut self.applied, status.applied) != status.applied;
-        let is_waiting = status.missing_entries > 0 || status.last_index > status.applied;
-        if has_progressed || !is_waiting || status.leader.is_none() {
-            self.waiting_since = None;
-            return None;
-        }
-
-        let waited = now - *self.waiting_since.get_or_insert(now);
-        let text = "its log makes no progress: check that large packets pass between the replicas \
-                    (MTU), and check its disk";
-        (waited >= STUCK_TIMEOUTS * status.election_timeout)
-            .then(|| HealthProblem::new(ProblemKind::LogStuck, text))
-    }
-
     fn judge_state(&mut self, replica: &Replica, own: &MemberHealth, members: &[MemberHealth]) {
         let was_suspended = replica.group.is_suspended();
         if members.len() == 1 {
@@ -215,6 +186,15 @@ impl HealthWatch {
         }
         replica.group.set_suspended(differs);
         replica.report(Check::State, problem);
+    }
+}
+
+fn judge_links(replica: &Replica, status: &GroupStatus, members: &[MemberHealth]) {
+    replica.group.set_links(links::table(members));
+    if status.role == RaftRole::Leader {
+        replica.report(Check::Links, links::problems(members, status.me));
+    } else {
+        replica.forget(Check::Links);
     }
 }
 

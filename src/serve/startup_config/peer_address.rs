@@ -21,15 +21,15 @@ pub(super) async fn update_peer_address(server: &'static ServerContext) {
     let mut warned: Option<Instant> = None;
     loop {
         // A replica that nobody reaches gets no answer to its read, so the local record must do first.
-        check_confirmation(server, pending_update(server).as_ref()).await;
+        report_obstacle(server, pending_update(server).as_ref());
 
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         if server.reader.read_linearizable(deadline).await.is_ok() {
             let update = pending_update(server);
-            let is_confirmed = check_confirmation(server, update.as_ref()).await;
+            let has_obstacle = report_obstacle(server, update.as_ref());
             let Some(AddressUpdate { address, recorded, .. }) = update else { return };
 
-            if is_confirmed {
+            if !has_obstacle {
                 let group = server.replica.group();
                 let Err(error) = group.set_address(group.status().me, &address, deadline).await
                 else {
@@ -72,22 +72,35 @@ fn pending_update(server: &ServerContext) -> Option<AddressUpdate> {
     Some(AddressUpdate { address, recorded, needs_confirmation: has_other_voters })
 }
 
-/// Returns whether nothing prevents the update, and otherwise reports that as a problem of the replica.
-async fn check_confirmation(server: &ServerContext, update: Option<&AddressUpdate>) -> bool {
-    if let Some(AddressUpdate { address, recorded, needs_confirmation: true }) = update {
+/// Returns whether something prevents the update, which then is a problem of the replica.
+fn report_obstacle(server: &ServerContext, update: Option<&AddressUpdate>) -> bool {
+    let Some(problem) = update.and_then(|update| obstacle(server, update)) else {
+        server.replica.forget(Check::PeerAddress);
+        return false;
+    };
+    server.replica.report(Check::PeerAddress, [problem]);
+    true
+}
+
+fn obstacle(server: &ServerContext, update: &AddressUpdate) -> Option<HealthProblem> {
+    let AddressUpdate { address, recorded, needs_confirmation } = update;
+    let group = server.replica.group();
+    if *needs_confirmation && !group.is_own_address_confirmed() {
         let text = format!(
             "peers have not connected to the new peer address {address}, so the group keeps {recorded}: \
-             correct the address, or wait until its name is published"
+             correct the address, or wait until its name is published in all regions"
         );
-        // The check can take seconds, in which the replica must not become ready.
-        server.replica.report(
-            Check::PeerAddress,
-            [HealthProblem::new(ProblemKind::AddressUnconfirmed, text)],
-        );
-        if !server.replica.group().is_own_address_confirmed().await {
-            return false;
-        }
+        return Some(HealthProblem::new(ProblemKind::AddressUnconfirmed, text));
     }
-    server.replica.forget(Check::PeerAddress);
-    true
+
+    let me = group.status().me;
+    let members = group.record().member_addresses();
+    let owner = members.iter().find(|member| member.id != me && member.address == *address)?;
+    let text = format!(
+        "the group still has the new peer address {address} for {owner}: start {owner} at its own \
+         address, or remove it; if the two have swapped addresses, restart this replica with another \
+         port in peer-listen and peer-address, and change it back once muster status is healthy",
+        owner = owner.name
+    );
+    Some(HealthProblem::new(ProblemKind::AddressTaken, text))
 }

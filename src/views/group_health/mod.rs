@@ -2,19 +2,22 @@
 
 pub mod findings;
 mod layout;
+mod leader;
 mod redundancy;
 
 use std::collections::BTreeMap;
 
 use muster_proto::v1::{
     Expiry, GroupHealth, GroupStatus, HealthEffect, HealthFinding, HealthLevel, ReplicaStatus,
-    Report, Role,
+    Report,
 };
 use muster_replica::health::{ProblemKind, Scope};
 use muster_system::saturating_cast;
 use muster_text::format_duration;
 
 use self::findings::{notice, problem};
+pub use self::leader::confirmed_leader;
+use self::leader::{leader_id, leader_with_quorum};
 pub use self::redundancy::Redundancy;
 use crate::shell::quote;
 
@@ -48,9 +51,13 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         findings.push(problem(findings::NO_QUORUM, text));
         findings.extend(newest_data(group));
     }
-    let absent = group.replicas.iter().filter_map(|report| replica_problem(report, leader));
+    let absent = group.replicas.iter().filter_map(|report| {
+        replica_problem(report, leader).or_else(|| redundancy.unexplained_shortfall(report))
+    });
     findings.extend(absent.map(|text| problem(findings::REPLICA_ABSENT, text)));
-    findings.extend(redundancy.broken_links().map(|text| problem(findings::BROKEN_LINK, text)));
+    findings.extend(
+        redundancy.broken_links().into_iter().map(|text| problem(findings::BROKEN_LINK, text)),
+    );
     findings.extend(with_replica_names(group, own_problems, problem));
     let closed = license_key_problems(group).into_iter();
     findings.extend(closed.map(|text| problem(findings::DATA_KEY, text)));
@@ -77,22 +84,22 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         findings.iter().partition(|finding| finding.effect() == HealthEffect::Notice);
     let texts = |findings: Vec<&HealthFinding>| findings.iter().map(|it| it.text.clone()).collect();
 
-    let available = count(voters(group).filter(|voter| redundancy.counts(voter)));
-    let available =
-        if group.confirmed_leader.is_some() { available.max(quorum) } else { available };
+    let counted = count(voters(group).filter(|voter| redundancy.counts(voter)));
+    // A confirmed leader has a quorum, but it is unknown in which failure domains.
+    let available = if group.confirmed_leader.is_some() { counted.max(quorum) } else { counted };
     let tolerated_failures = available.checked_sub(quorum);
     GroupHealth {
         level: level.into(),
         problems: texts(problems),
         notices: texts(notices),
         findings,
-        leader: leader_id,
+        leader: leader_id.map(str::to_owned),
         voters: total,
         quorum,
         responding,
         available,
         tolerated_failures,
-        failure_domains: layout::failure_domains(group, &redundancy, tolerated_failures),
+        failure_domains: layout::failure_domains(group, &redundancy, counted.checked_sub(quorum)),
         license_seconds_left: license_seconds_left(group),
     }
 }
@@ -108,20 +115,6 @@ fn voter_statuses(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
 
 fn quorum(group: &GroupStatus) -> u32 {
     count(voters(group)) / 2 + 1
-}
-
-fn leader_id(group: &GroupStatus) -> Option<String> {
-    let leader = leader_with_quorum(group).map(|leader| leader.id.clone());
-    leader.or_else(|| group.confirmed_leader.clone())
-}
-
-/// The leader with the highest term, if a quorum follows it in that term.
-fn leader_with_quorum(group: &GroupStatus) -> Option<&ReplicaStatus> {
-    let leaders = voter_statuses(group).filter(|status| status.role() == Role::Leader);
-    let leader = leaders.max_by_key(|status| status.term)?;
-    let followers = voter_statuses(group)
-        .filter(|status| status.leader == leader.id && status.term == leader.term);
-    (count(followers) >= quorum(group)).then_some(leader)
 }
 
 /// If outdated voters prevent a quorum for good: the replica from which to recover the group.
@@ -276,7 +269,7 @@ fn license_key_problems(group: &GroupStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::v1::Disk;
+    use muster_proto::v1::{Disk, Role};
 
     use super::*;
 

@@ -1,77 +1,122 @@
-//! Applies the rule for which voters count to the status of a group.
+//! Applies the rules for links, and for which voters count, to the status of a group.
 
 use std::collections::BTreeMap;
 
 use muster_proto::v1::{self, GroupStatus, MemberStatus, Report};
 use muster_replica::health::ProblemKind;
-use muster_replica::health::redundancy::{BrokenLink, Contact, Shortfall, Voter, shortfalls};
+use muster_replica::health::links::{self, LinkEnd};
+use muster_replica::health::redundancy::{
+    BrokenLink, Contact, Link, LinkFault, LinkTable, Shortfall, Voter, shortfalls,
+};
 
 use super::{leader_id, voters};
 
-/// Which voters of a group count towards its redundancy.
+/// Which links of a group work, and which voters count towards its redundancy.
 pub struct Redundancy<'a> {
     group: &'a GroupStatus,
-    shortfalls: BTreeMap<String, Shortfall>,
+    leader: Option<&'a str>,
+    links: LinkTable<&'a str>,
+    shortfalls: BTreeMap<&'a str, Shortfall<&'a str>>,
 }
 
-impl Redundancy<'_> {
-    pub fn of(group: &GroupStatus) -> Redundancy<'_> {
-        let voters: Vec<Voter> = voters(group).map(evidence).collect();
-        Redundancy { group, shortfalls: shortfalls(&voters, leader_id(group).as_deref()) }
+impl<'a> Redundancy<'a> {
+    pub fn of(group: &'a GroupStatus) -> Redundancy<'a> {
+        let leader = leader_id(group);
+        let links = link_table(group);
+        let voters: Vec<_> = voters(group).map(evidence).collect();
+        let shortfalls = shortfalls(&voters, leader, &links);
+        Redundancy { group, leader, links, shortfalls }
     }
 
     pub fn counts(&self, replica: &Report) -> bool {
-        replica.voter && !self.shortfalls.contains_key(&replica.id)
+        replica.voter && !self.shortfalls.contains_key(replica.id.as_str())
     }
 
     /// Why a voter does not count. `None` if it does, and for other members.
     pub fn shortfall(&self, replica: &Report) -> Option<String> {
         let name = &replica.name;
-        Some(match self.shortfalls.get(&replica.id)? {
+        Some(match self.shortfalls.get(replica.id.as_str())? {
             Shortfall::Silent => format!("{name} does not respond: {}", replica.silence),
-            Shortfall::BrokenLink(link) => self.describe(link)?,
+            Shortfall::BrokenLink(link) => self.describe(*link)?,
+            Shortfall::Unconfirmed => format!("{name} has not responded to the leader lately"),
             Shortfall::NotFollowing => format!("{name} does not follow the leader"),
             Shortfall::Problem(kind) => format!("{name} has the problem {}", kind.label()),
         })
     }
 
-    /// The directions in which messages do not arrive.
-    pub(super) fn broken_links(&self) -> impl Iterator<Item = String> {
-        self.shortfalls.values().filter_map(|shortfall| match shortfall {
-            Shortfall::BrokenLink(link) => self.describe(link),
-            Shortfall::Silent | Shortfall::NotFollowing | Shortfall::Problem(_) => None,
-        })
+    /// The shortfall of a voter that no other finding explains.
+    pub(super) fn unexplained_shortfall(&self, replica: &Report) -> Option<String> {
+        if self.shortfalls.get(replica.id.as_str()) != Some(&Shortfall::Unconfirmed) {
+            return None;
+        }
+        self.shortfall(replica)
     }
 
-    fn describe(&self, link: &BrokenLink) -> Option<String> {
-        let find = |id: &str| self.group.replicas.iter().find(|replica| replica.id == id);
-        let from = find(&link.from)?;
-        let to = find(&link.to)?;
+    /// Whether the voter reaches all members that the leader reaches.
+    pub fn can_replace_leader(&self, replica: &'a Report) -> bool {
+        self.leader.is_some_and(|leader| self.links.members_lost_by(&replica.id, leader) == 0)
+    }
 
-        if link.is_mutual {
-            return Some(format!(
-                "no messages pass between {} and {}: check the network in both directions, to {} and to {}",
-                from.name, to.name, from.peer_address, to.peer_address
-            ));
+    /// The broken links between voters, and those between the leader and any member.
+    pub(super) fn broken_links(&self) -> Vec<String> {
+        let Some(leader) = self.leader else { return Vec::new() };
+
+        let voters: Vec<&str> = voters(self.group).map(|voter| voter.id.as_str()).collect();
+        let mut links = self.links.broken_links(leader, &voters);
+        for member in &self.group.replicas {
+            if let Link::Broken(link) = self.links.link(leader, &member.id)
+                && !links.contains(&link)
+            {
+                links.push(link);
+            }
         }
+
+        links.retain(|link| !self.is_stopping(link.from) && !self.is_stopping(link.to));
+        let mut texts: Vec<String> = links.into_iter().filter_map(|it| self.describe(it)).collect();
+        texts.sort();
+        texts
+    }
+
+    /// Peers notice the end of a replica a moment apart, which must not look like a broken link.
+    fn is_stopping(&self, id: &'a str) -> bool {
+        if let Some(status) = self.report(id).and_then(|report| report.status.as_ref()) {
+            return status.draining;
+        }
+        // If it still ran, the leader would have relayed its status.
+        self.leader.is_some_and(|leader| self.links.link(leader, id) == Link::Works)
+    }
+
+    fn report(&self, id: &str) -> Option<&'a Report> {
+        self.group.replicas.iter().find(|replica| replica.id == id)
+    }
+
+    fn describe(&self, link: BrokenLink<&str>) -> Option<String> {
+        let from = self.report(link.from)?;
+        let to = self.report(link.to)?;
+
         // The finding about its missing status has the cause, which may be a new address.
-        if to.status.is_none() {
+        if link.fault == LinkFault::OneWay && to.status.is_none() {
             return Some(format!(
                 "messages from {} do not reach {}, but the opposite direction works",
                 from.name, to.name
             ));
         }
-        Some(format!(
-            "messages from {from} do not reach {to}: check the network from {from} to {address}",
-            from = from.name,
-            to = to.name,
-            address = to.peer_address
-        ))
+        let end =
+            |report: &'a Report| LinkEnd { name: &report.name, peer_address: &report.peer_address };
+        Some(links::describe(link.fault, end(from), end(to)))
     }
 }
 
-fn evidence(report: &Report) -> Voter {
-    let id = report.id.clone();
+fn link_table(group: &GroupStatus) -> LinkTable<&str> {
+    let rows = group.replicas.iter().filter_map(|report| {
+        let members = &report.status.as_ref()?.members;
+        Some((report.id.as_str(), members.iter().filter_map(contact).collect()))
+    });
+    rows.collect()
+}
+
+fn evidence(report: &Report) -> Voter<&str> {
+    let id = report.id.as_str();
     let Some(status) = &report.status else { return Voter { id, ..Voter::default() } };
 
     let labels = status.problem_labels.iter();
@@ -80,21 +125,17 @@ fn evidence(report: &Report) -> Voter {
     if status.draining {
         problems.push(ProblemKind::Draining);
     }
-    Voter {
-        id,
-        responds: true,
-        leader: Some(status.leader.clone()).filter(|leader| !leader.is_empty()),
-        problems,
-        contacts: status.members.iter().filter_map(contact).collect(),
-    }
+    let leader = Some(status.leader.as_str()).filter(|leader| !leader.is_empty());
+    Voter { id, responds: true, leader, problems }
 }
 
-fn contact(member: &MemberStatus) -> Option<(String, Contact)> {
+fn contact(member: &MemberStatus) -> Option<(&str, Contact)> {
     let contact = match member.contact() {
         v1::Contact::Unspecified => return None,
         v1::Contact::BothWays => Contact::BothWays,
+        v1::Contact::OnlySmall => Contact::OnlySmall,
         v1::Contact::OnlyInbound => Contact::OnlyInbound,
         v1::Contact::Silent => Contact::Silent,
     };
-    Some((member.id.clone(), contact))
+    Some((&member.id, contact))
 }

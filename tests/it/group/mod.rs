@@ -1,11 +1,13 @@
 //! The Raft group: members, failures, disks and upgrades.
 
 mod auto_join;
+mod broken_links;
 mod copies;
 mod data_folder;
 mod disk_and_clock;
 mod failover;
 mod health;
+mod link_model;
 mod membership;
 mod outages;
 mod pages;

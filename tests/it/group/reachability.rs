@@ -99,7 +99,7 @@ async fn a_new_address_is_checked_among_peers_of_the_previous_release() {
     restart_at(&mut replicas, 2, unpublished);
     let _published = assert_unconfirmed_until_published(&mut replicas, 2, unpublished);
 
-    // A replica of the previous release records its address without a proof.
+    // This replica is also a witness for one of the previous release.
     replicas.terminate(1);
     replicas.change_peer_port(1);
     replicas.launch_command(1, &mut with_binary(&released, &replicas.command_without_peers(1)));
@@ -126,6 +126,64 @@ fn assert_unconfirmed_until_published(
     let relay = Relay::start_at(address, peer_socket(replicas, at)).unwrap();
     wait_recorded(replicas, at, address);
     relay
+}
+
+#[test]
+fn swapped_addresses_have_a_warning_whose_repair_works() {
+    let mut replicas = Replicas::start(3);
+    let relays = [1, 2].map(|at| Relay::start(peer_socket(&replicas, at)).unwrap());
+    let [first, second] = relays.each_ref().map(Relay::address);
+    for (at, address) in [(1, first), (2, second)] {
+        restart_at(&mut replicas, at, address);
+        wait_recorded(&mut replicas, at, address);
+    }
+
+    drop(relays);
+    let relay =
+        |address, target| wait::until("a free port", || Relay::start_at(address, target).ok());
+    let _swapped =
+        [relay(second, peer_socket(&replicas, 1)), relay(first, peer_socket(&replicas, 2))];
+    restart_at(&mut replicas, 1, second);
+    restart_at(&mut replicas, 2, first);
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let warning = format!("r1: the group still has the new peer address {second} for r2");
+    wait::until("the warning", || cli.run(&["status"]).out.contains(&warning).then_some(()));
+
+    let temporary = peer_socket(&replicas, 1);
+    restart_at(&mut replicas, 1, temporary);
+    wait_recorded(&mut replicas, 2, first);
+    restart_at(&mut replicas, 1, second);
+    wait_recorded(&mut replicas, 1, second);
+    cli.ok(&["status", "--wait=1m"]);
+}
+
+#[test]
+fn a_new_address_needs_a_witness_in_another_region() {
+    let mut replicas = Replicas::prepare(3, Setup::default());
+    for (at, region) in ["eu", "eu", "us"].into_iter().enumerate() {
+        replicas.launch_command(at, replicas.command(at).arg(format!("--region={region}")));
+    }
+    replicas.wait_ready();
+    wait::until("the regions", || {
+        let list = Operator::new(&replicas).list();
+        (0..3)
+            .all(|at| list["replicas"][at]["region"].as_str().is_some_and(|it| !it.is_empty()))
+            .then_some(())
+    });
+
+    replicas.terminate(2);
+    let relay = Relay::start(peer_socket(&replicas, 1)).unwrap();
+    restart_at(&mut replicas, 1, relay.address());
+    wait::until("the neighbor to connect", || {
+        let list = Operator::new(&replicas).list();
+        let is_starting = list["problems"].to_string().contains("starting");
+        (relay.accepted() > 0 && !list["leader"].is_null() && !is_starting).then_some(())
+    });
+    let problems = Operator::new(&replicas).list()["problems"].to_string();
+    assert!(problems.contains("peers have not connected to the new peer address"), "{problems}");
+
+    replicas.launch(2);
+    wait_recorded(&mut replicas, 1, relay.address());
 }
 
 #[test]

@@ -142,6 +142,7 @@ async fn no_group_is_created_while_a_member_is_missing() {
                 member: None,
                 process: None,
                 dialled: String::new(),
+                relay_to: None,
             };
             let (name, address) = &list[n];
             let response = connection::request_info(

@@ -5,6 +5,7 @@ use super::test_group::TestGroup;
 use crate::core::Input;
 use crate::disk::DiskHealth;
 use crate::impairment::Impairment;
+use crate::links::{Contact, LinkTable};
 use crate::members::{LeaderPreference, MembershipCommand, Placement};
 use crate::types::ReplicaId;
 
@@ -21,6 +22,78 @@ fn leaders(group: &mut TestGroup) -> Vec<ReplicaId> {
 
 fn impair(group: &mut TestGroup, id: ReplicaId, impairment: Impairment) {
     group.step(id, vec![Input::Impairment(impairment)]);
+}
+
+/// Tells all replicas that only the link between these two is broken.
+fn report_broken_link(group: &mut TestGroup, ends: [ReplicaId; 2]) {
+    let ids = group.running();
+    let contact = |one, other| {
+        let is_broken = [one, other] == ends || [other, one] == ends;
+        if is_broken { Contact::Silent } else { Contact::BothWays }
+    };
+    let row = |own| ids.iter().map(|peer| (*peer, contact(own, *peer))).collect();
+    let links: LinkTable = ids.iter().map(|own| (*own, row(*own))).collect();
+    for id in group.running() {
+        group.step(id, vec![Input::Links(links.clone())]);
+    }
+}
+
+fn followers(group: &TestGroup) -> Vec<ReplicaId> {
+    group.running().into_iter().filter(|id| Some(*id) != group.leader()).collect()
+}
+
+#[test]
+fn a_stopping_or_sick_leader_chooses_a_voter_that_reaches_everybody() {
+    for input in [Input::TransferLeadership { to: None }, Input::Impairment(Impairment::FAILS_TASK)]
+    {
+        let mut group = TestGroup::new(5, NO_SNAPSHOTS);
+        let first = group.elect();
+        let [one, other, cut_one, cut_other] = followers(&group)[..] else { panic!() };
+        report_broken_link(&mut group, [cut_one, cut_other]);
+        assert_eq!(leaders(&mut group), [first]);
+
+        group.step(first, vec![input]);
+        let last = *leaders(&mut group).last().unwrap();
+        assert!(last == one || last == other, "{last}");
+    }
+}
+
+#[test]
+fn a_leader_cuts_off_a_member_only_if_something_fails_otherwise() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let first = group.elect();
+    let ends = followers(&group).try_into().unwrap();
+    report_broken_link(&mut group, ends);
+
+    impair(&mut group, first, Impairment::MINOR);
+    assert_eq!(leaders(&mut group), [first]);
+    impair(&mut group, first, Impairment::FAILS_TASK);
+    assert_eq!(leaders(&mut group).len(), 2);
+}
+
+#[test]
+fn a_preferred_region_does_not_lead_while_it_would_cut_off_another_one() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    for id in group.running() {
+        group
+            .placements
+            .insert(id, Placement { region: format!("region{}", id.0), ..Placement::default() });
+        group.start(id);
+    }
+    let first = group.elect();
+    let [preferred, third] = followers(&group)[..] else { panic!() };
+    report_broken_link(&mut group, [preferred, third]);
+    leaders(&mut group);
+
+    let regions = vec![format!("region{}", preferred.0)];
+    let preference = LeaderPreference { regions, interval_us: 60_000_000 };
+    group.execute_membership(first, MembershipCommand::SetLeaderPreference(preference));
+    assert_eq!(leaders(&mut group), [first]);
+
+    for id in group.running() {
+        group.step(id, vec![Input::Links(LinkTable::default())]);
+    }
+    assert_eq!(leaders(&mut group), [first, preferred]);
 }
 
 #[test]

@@ -580,6 +580,7 @@ async fn members_report_their_group_to_bootstrapping_replicas() {
         member: None,
         process: None,
         dialled: String::new(),
+        relay_to: None,
     };
     let tls = authority.tls("c");
     let address = &members[1].address;
@@ -640,7 +641,7 @@ async fn peers_are_reached_at_the_address_that_they_report() {
     send(&b, 1, Lane::Control, Bytes::from_static(b"here")).await;
     send(&a, 2, Lane::Control, Bytes::from_static(b"there")).await;
     until("received", || b.events.payloads(Lane::Control) == [Bytes::from_static(b"there")]).await;
-    let response = a.peers.request_status(&members[1], DEADLINE).await;
+    let response = a.peers.request_status(&members[1]).await;
     assert_eq!(
         response.map_err(|error| error.to_string()),
         Err("it is running, but does not report its status".to_owned()),

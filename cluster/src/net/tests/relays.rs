@@ -49,6 +49,24 @@ async fn silent_connections_are_replaced_on_both_lanes() {
 }
 
 #[tokio::test]
+async fn lost_large_packets_are_noticed_without_any_traffic() {
+    let (one, two) = (listener().await, listener().await);
+    let relay = Relay::start(two.local_addr().unwrap()).unwrap();
+    relay.limit_packets(1400);
+    let behind_relay = GroupMember { address: relay.address().to_string(), ..member(2, "b", &two) };
+    let members = [member(1, "a", &one), behind_relay];
+    let a = ReplicaOptions::new(1, None).start(one, &members);
+    let b = ReplicaOptions::new(2, None).start(two, &members);
+
+    until("the loss", || a.peers.loses_large_messages(ReplicaId(2))).await;
+    assert!(!b.peers.loses_large_messages(ReplicaId(1)));
+    assert_eq!(disconnections(&a), 0, "votes and heartbeats still pass");
+
+    relay.limit_packets(0);
+    until("the repair", || !a.peers.loses_large_messages(ReplicaId(2))).await;
+}
+
+#[tokio::test]
 async fn an_idle_connection_is_acknowledged_and_needs_no_probe() {
     let (a, _b, relay) = connected_through_relay().await;
     let accepted = relay.accepted();

@@ -32,11 +32,22 @@ groups:
             {{ $value }} replicas of {{ $labels.job }} are leaders. Either the job contains several groups, or a
             group was split by a copied data directory.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustertwoleaders
+      # Only the leader reports the problem. The range bridges an election.
+      - alert: MusterLinkBroken
+        expr: max by (job) (max_over_time(muster_replica_problem{problem="broken_link"}[1m])) == 1
+        for: 3m
+        labels: {severity: warning, replaceable: link}
+        annotations:
+          summary: Two replicas cannot reach each other
+          description: >-
+            A link between two voters of {{ $labels.job }} is broken, so the group tolerates fewer failures.
+            `muster status` names both ends.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterlinkbroken
       - alert: MusterQuorumAtRisk
         expr: >-
           max by (job) (muster_raft_failure_tolerance) < 1 and on (job) max by (job) (sum by (job, instance)
           (muster_raft_members{role="voter"})) > 2
-          unless on (job) muster:incidents{alert="MusterRegionDisconnected"} > 0
+          unless on (job) (muster:incidents{alert="MusterRegionDisconnected"} > 0 or ALERTS{alertname="MusterLinkBroken"})
         for: 5m
         labels: {severity: warning, replaceable: quorum}
         annotations:
