@@ -37,7 +37,7 @@ use crate::format::relative_time::milliseconds_between;
 use crate::format::table::properties;
 
 /// For the summary of the fleet, so that the command responds within a few seconds.
-const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
+pub const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Without a quorum, the fleet of an older state is shown with its age. Replicas have a lower limit.
 pub const STALENESS_MAX: Duration = Duration::from_hours(1);
 /// Clusters or incidents that a problem names.
@@ -98,9 +98,10 @@ impl ShowStatus {
             server.allow_staleness(STALENESS_MAX);
         }
 
+        let timeout = fleet_timeout(&group);
         let (fleet, incidents, management) = tokio::join!(
-            fetch_fleet(&server),
-            fetch_incidents(&server),
+            fetch_fleet(&server, timeout),
+            fetch_incidents(&server, timeout),
             ManagementOverview::fetch(&server)
         );
         // An earlier release has no incidents, and a failure of both requests is reported below.
@@ -156,7 +157,10 @@ impl ShowStatus {
             return Err(failure.exit_if_unreached(Exit::Down));
         }
 
-        let (fleet, incidents) = tokio::join!(fetch_fleet(server), fetch_incidents(server));
+        let (fleet, incidents) = tokio::join!(
+            fetch_fleet(server, FLEET_TIMEOUT),
+            fetch_incidents(server, FLEET_TIMEOUT)
+        );
         if let Ok(fleet) = &fleet {
             let incidents = incidents.as_ref().ok();
             self.remote.output.print(
@@ -193,20 +197,31 @@ impl ShowStatus {
     }
 }
 
-pub async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Status> {
+/// At a follower, a read takes two round trips between replicas, and the request itself a third one.
+fn fleet_timeout(group: &GroupStatus) -> Duration {
+    let members =
+        group.replicas.iter().flat_map(|replica| &replica.status).flat_map(|it| &it.members);
+    let longest = members.filter_map(|member| member.round_trip_us).max().unwrap_or(0);
+    FLEET_TIMEOUT + 3 * Duration::from_micros(longest)
+}
+
+pub async fn fetch_fleet(server: &Server, timeout: Duration) -> Result<SummaryResponse, Status> {
     let mut client = server.fleet();
-    server.call(with_timeout(FLEET_TIMEOUT, client.summary(SummaryRequest {}))).await
+    server.call(with_timeout(timeout, client.summary(SummaryRequest {}))).await
 }
 
 /// The first open incidents of each alert and severity.
-pub async fn fetch_incidents(server: &Server) -> Result<ListIncidentsResponse, Status> {
+pub async fn fetch_incidents(
+    server: &Server,
+    timeout: Duration,
+) -> Result<ListIncidentsResponse, Status> {
     let mut client = server.incident();
     let request = ListIncidentsRequest {
         limit_per_alert: SHOWN_MAX.into(),
         ..ListIncidentsRequest::default()
     };
     // `Server::call` would print the age of a stale response, which the summary prints already.
-    with_timeout(FLEET_TIMEOUT, client.list(request)).await.map(Response::into_inner)
+    with_timeout(timeout, client.list(request)).await.map(Response::into_inner)
 }
 
 /// For a license that was activated a moment ago, which the replicas do not report yet.

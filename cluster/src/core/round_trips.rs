@@ -57,6 +57,10 @@ impl RoundTrips {
     }
 }
 
+fn has_increased(recorded: u64, measured: u64) -> bool {
+    measured >= LOCAL_ROUND_TRIP_US && measured > recorded.saturating_add(recorded / 4)
+}
+
 impl Core {
     pub(super) fn probe_round_trips(&mut self, out: &mut Vec<Output>) {
         let interval = u64::from(self.config.probe_ticks);
@@ -111,6 +115,14 @@ impl Core {
         self.membership.conf.voters.iter().filter_map(|id| self.round_trips.stable(*id)).max()
     }
 
+    /// The round trip from which the timeouts follow. Only a leader can record a longer one, and after a
+    /// sudden rise, no leader would last long enough. So this replica's own measurement counts until then.
+    pub(super) fn round_trip_for_timeouts(&self) -> u64 {
+        let recorded = self.membership.record.round_trip_us;
+        let measured = self.longest_round_trip().unwrap_or(0);
+        if has_increased(recorded, measured) { measured } else { recorded }
+    }
+
     /// The round trip between voters, or to the leader if that is longer; 0 in a local network.
     pub(super) fn write_round_trip(&self) -> u64 {
         let to_leader = self.leadership.leader.and_then(|leader| self.round_trips.stable(leader));
@@ -141,11 +153,9 @@ impl Core {
         let longest = reported.iter().flatten().copied().max().unwrap_or(0);
 
         let recorded = self.membership.record.round_trip_us;
-        let has_increased =
-            longest >= LOCAL_ROUND_TRIP_US && longest > recorded.saturating_add(recorded / 4);
         let has_decreased = longest < recorded - recorded / 4 && !reported.contains(&None);
         let round_trip_us = if longest < LOCAL_ROUND_TRIP_US { 0 } else { longest };
-        (has_increased || has_decreased)
+        (has_increased(recorded, longest) || has_decreased)
             .then_some(MembershipCommand::SetRoundTrip { round_trip_us })
     }
 }

@@ -27,15 +27,15 @@ pub struct TimeoutTicks {
 impl Core {
     /// The fixed timeouts of the group, or the longer of the configured and the derived ones.
     pub(super) fn timeouts(&self) -> TimeoutTicks {
-        let record = &self.membership.record;
+        let round_trip_us = self.round_trip_for_timeouts();
         // Fixed timeouts may be too short for any election, and only a leader can change them.
         let is_failing = self.campaigns - self.campaigns_at_last_leader >= FIXED_CAMPAIGNS_MAX;
-        let (timeouts, election, heartbeat) = match record.fixed_timeouts {
+        let (timeouts, election, heartbeat) = match self.membership.record.fixed_timeouts {
             Some(fixed) if !is_failing => {
-                (fixed, self.to_ticks(record.round_trip_us.saturating_mul(4)), 1)
+                (fixed, self.to_ticks(round_trip_us.saturating_mul(4)), 1)
             }
             Some(_) | None => (
-                Timeouts::for_round_trip(record.round_trip_us),
+                Timeouts::for_round_trip(round_trip_us),
                 self.config.election_ticks,
                 self.config.heartbeat_ticks,
             ),

@@ -34,7 +34,7 @@ pub struct Voter<Id> {
 pub enum Shortfall<Id> {
     Silent,
     BrokenLink(BrokenLink<Id>),
-    /// It has not responded to the leader lately, but its link may work, as just after its start.
+    /// It has not responded to another voter lately, but its link may work, as just after its start.
     Unconfirmed,
     NotFollowing,
     Problem(ProblemKind),
@@ -62,7 +62,20 @@ pub fn shortfalls<Id: Copy + Ord>(
         followers.retain(|follower| *follower != id);
         found.insert(id, Shortfall::BrokenLink(link));
     }
+
+    // A follower that has just started cannot judge its links yet. It must not count meanwhile if a
+    // peer misses it, or a rolling restart would go on across a broken link.
+    for id in &followers {
+        if followers.iter().any(|observer| is_missed_by(*observer, *id, links)) {
+            found.insert(*id, Shortfall::Unconfirmed);
+        }
+    }
     found
+}
+
+fn is_missed_by<Id: Copy + Ord>(observer: Id, peer: Id, links: &LinkTable<Id>) -> bool {
+    let lacks_response = links.contact(observer, peer).is_some_and(|contact| !contact.responds());
+    lacks_response && links.link(observer, peer) == Link::Unknown
 }
 
 fn own_shortfall<Id: Copy + Ord>(
@@ -167,13 +180,15 @@ mod tests {
     }
 
     #[test]
-    fn one_view_suffices_only_for_a_link_of_the_leader() {
+    fn a_voter_that_cannot_judge_its_links_does_not_count_while_a_peer_misses_it() {
         for (old, cut, expected) in [
             ("c", "ac", "c: Unconfirmed"),
             ("c", "ca", "c: Unconfirmed"),
             ("a", "ac", "c: Unconfirmed"),
             ("a", "ca", "c: Unconfirmed"),
-            ("c", "bc", ""),
+            ("c", "bc", "c: Unconfirmed"),
+            ("c", "cb", "c: Unconfirmed"),
+            ("c", "", ""),
         ] {
             assert_eq!(describe(&voters("abc"), &links("abc", &[cut], old)), expected, "{cut}");
         }

@@ -64,8 +64,8 @@ async fn add_group(bundle: &mut Bundle, server: &mut Server, group: &GroupStatus
         server.allow_staleness(status::STALENESS_MAX);
     }
     let failed = |status: &Status| request_failure(server, "cannot get it from", status);
-    let fleet = status::fetch_fleet(server).await;
-    let incidents = status::fetch_incidents(server).await.ok();
+    let fleet = status::fetch_fleet(server, status::FLEET_TIMEOUT).await;
+    let incidents = status::fetch_incidents(server, status::FLEET_TIMEOUT).await.ok();
     let license = health.license_seconds_left;
     let summary = fleet.as_ref().ok();
     let text = status::format_status(group, &health, license, summary, incidents.as_ref());

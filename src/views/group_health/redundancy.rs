@@ -38,7 +38,9 @@ impl<'a> Redundancy<'a> {
         Some(match self.shortfalls.get(replica.id.as_str())? {
             Shortfall::Silent => format!("{name} does not respond: {}", replica.silence),
             Shortfall::BrokenLink(link) => self.describe(*link)?,
-            Shortfall::Unconfirmed => format!("{name} has not responded to the leader lately"),
+            Shortfall::Unconfirmed => {
+                format!("{name} has not responded to all other voters lately")
+            }
             Shortfall::NotFollowing => format!("{name} does not follow the leader"),
             Shortfall::Problem(kind) => format!("{name} has the problem {}", kind.label()),
         })

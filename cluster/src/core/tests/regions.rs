@@ -74,6 +74,17 @@ fn timeouts_follow_the_round_trip_time_unless_they_are_fixed() {
 }
 
 #[test]
+fn the_group_recovers_from_a_sudden_rise_of_the_round_trip_beyond_its_timeout() {
+    let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
+    group.remote_delay = 0;
+    group.until("a local network", |group| group.record(ReplicaId(1)).round_trip_us == 0);
+
+    group.remote_delay = 400_000;
+    run(&mut group, 20);
+    group.until("the new round trip", |it| it.record(ReplicaId(1)).round_trip_us >= 800_000);
+}
+
+#[test]
 fn timeouts_shorten_promptly_when_the_network_recovers_in_steps() {
     let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
     let mut adapt_to = |delay: u64| {
