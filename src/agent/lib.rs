@@ -43,7 +43,7 @@ use muster_pachyderm::enterprise_v2::api_server::ApiServer as EnterpriseServer;
 use muster_pachyderm::versionpb_v2::Version;
 use muster_pachyderm::versionpb_v2::api_server::ApiServer as VersionServer;
 use muster_types::heartbeat_metadata;
-use muster_types::v1::AgentReport;
+use muster_types::v1::{AgentReport, AgentSetup};
 pub use pachd::Pachd;
 use probes::Probes;
 pub use probes::{Probe, ProbeSettings};
@@ -68,7 +68,7 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limit for the encoded region and labels. It leaves space in a report for a problem, and 64
-/// further bytes for the interval.
+/// further bytes for the interval and the setup.
 pub const ATTRIBUTES_BYTES_MAX: usize =
     heartbeat_metadata::REPORT_BYTES_MAX - pachd::PROBLEM_BYTES_MAX - 64;
 
@@ -126,13 +126,29 @@ pub enum AgentError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
+fn setup(options: &AgentOptions) -> AgentSetup {
+    if options.enrolls_itself {
+        AgentSetup::EnrollmentToken
+    } else if options.credentials.is_some() {
+        AgentSetup::Credentials
+    } else if options.registration.is_some() {
+        AgentSetup::Registration
+    } else {
+        AgentSetup::Activation
+    }
+}
+
 fn report_settings(options: &AgentOptions) -> ReportSettings {
     // Enterprise servers ignore reports with a longer interval.
     let interval = options.interval.map(|interval| interval.min(heartbeat::INTERVAL_MAX));
     let interval = interval.and_then(|interval| interval.try_into().ok());
     ReportSettings {
         version: format_version(&options.version),
-        report: AgentReport { interval, ..options.attributes.clone() },
+        report: AgentReport {
+            interval,
+            setup: setup(options).into(),
+            ..options.attributes.clone()
+        },
         pachd: options.pachd.clone(),
         probes: Probes::new(options.probes.clone()),
     }

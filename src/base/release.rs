@@ -15,6 +15,7 @@ impl Release {
     pub const V0_8: Release = Release { major: 0, minor: 8 };
     pub const V0_9: Release = Release { major: 0, minor: 9 };
     pub const V0_10: Release = Release { major: 0, minor: 10 };
+    pub const V0_11: Release = Release { major: 0, minor: 11 };
 
     /// Accepts `0.6`, `0.6.1` and `0.7.0-rc.1`.
     pub fn parse(version: &str) -> Option<Release> {

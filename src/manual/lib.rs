@@ -32,9 +32,17 @@ pub fn file(path: &str) -> Option<&'static [u8]> {
     files().iter().find(|(known, _)| *known == path).map(|(_, content)| *content)
 }
 
+/// The former paths of pages, to which bookmarks and earlier releases link, with their present ones.
+const MOVED: [(&str, &str); 1] = [("guides/restore.md", "runbooks/recovery.md")];
+
+/// The present path of a page that has moved.
+pub fn moved_to(path: &str) -> Option<&'static str> {
+    MOVED.iter().find(|(former, _)| *former == path).map(|(_, present)| *present)
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Page {
-    /// Below `docs/`, such as `guides/restore.md`.
+    /// Below `docs/`, such as `guides/backups.md`.
     pub path: &'static str,
     markdown: &'static str,
 }
@@ -47,7 +55,9 @@ impl Page {
         })
     }
 
+    /// Also finds a page by a path that it had in an earlier release.
     pub fn at(path: &str) -> Option<Page> {
+        let path = moved_to(path).unwrap_or(path);
         Page::all().find(|page| page.path == path)
     }
 
@@ -63,7 +73,7 @@ pub fn runbooks() -> Vec<Section> {
 }
 
 /// Finds a runbook by its heading or its anchor, in any case. Another part of the manual is named
-/// like `guides/restore` or `guides/restore#practice-a-restore`.
+/// like `guides/backups` or `guides/backups#test-a-backup`.
 pub fn find(name: &str) -> Option<Section> {
     let anchor = muster_text::heading_anchor(name);
     if let Some(runbook) = runbooks().into_iter().find(|section| section.anchor == anchor) {
@@ -106,9 +116,11 @@ mod tests {
     #[test]
     fn a_runbook_has_its_subsections_but_not_the_next_runbook_or_the_steps_of_tests() {
         load(muster_manual_files::FILES);
-        let runbook = find("Restore from a snapshot").unwrap();
+        let runbook = find("Undo a mistake").unwrap();
         for text in [runbook.to_html("/docs"), runbook.to_terminal("show")] {
-            assert!(text.contains("muster restore confirm") && text.contains("After a restore"));
+            assert!(
+                text.contains("muster restore confirm") && text.contains("Go back to a backup")
+            );
             assert!(!text.contains("A majority was reverted") && !text.contains("<!--"), "{text}");
             assert!(!text.contains("do sleep 2"), "{text}");
         }

@@ -91,8 +91,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::CertificateExpired, "MusterCertificateExpired", "certificate expired", RENEW_CERTIFICATE),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
-    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, reapply the user locks and other changes that the restore \
-         lost, then run muster restore confirm."),
+    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Run muster restore status, which lists the steps that are left, starting with the user \
+         locks that the restore has lost."),
     (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Run muster receiver list to see the error, fix its cause, then run muster \
          receiver retry."),
 ];

@@ -273,7 +273,7 @@ fn rejection_status(rejection: &Rejection) -> Status {
             Code::Unavailable,
             format!(
                 "this server was restored and cannot verify {} yet: retry later (an operator must \
-                 run `muster restore confirm`)",
+                 follow `muster restore status`)",
                 id_without_spaces(subject)
             ),
         ),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use muster_api::AutoJoinKey;
 use muster_base::net::address::Address;
 use muster_base::net::dial;
-use muster_base::net::dial::{DialError, TrustedCertificates};
+use muster_base::net::dial::{DialError, TlsFailure, TrustedCertificates};
 use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrappedReplica};
 use muster_cluster::folder::DataFolder;
@@ -280,7 +280,7 @@ impl Joiner<'_> {
             {
                 return Ok(None);
             }
-            Err(error) => Err(Status::unavailable(error.to_string())),
+            Err(error) => Err(Status::unavailable(describe_dial(&error))),
         };
 
         match response {
@@ -324,13 +324,31 @@ async fn connect(
         return Ok(dial(join::trusted_certificates(options)?).await);
     };
 
-    Ok(match dial(pinned).await {
-        // The first error is kept, as it shows that something listens at the address.
-        Err(untrusted @ DialError::Untrusted { .. }) => {
-            dial(join::trusted_certificates(options)?).await.map_err(|_| untrusted)
-        }
-        dialled => dialled,
+    let unpinned = match dial(pinned).await {
+        Err(unpinned @ DialError::Untrusted { .. }) => unpinned,
+        dialled => return Ok(dialled),
+    };
+    Ok(match dial(join::trusted_certificates(options)?).await {
+        Ok(channel) => Ok(channel),
+        Err(untrusted @ DialError::Untrusted { .. }) => Err(untrusted),
+        // Unlike a timeout, the first error shows that something listens at the address.
+        Err(_) => Err(unpinned),
     })
+}
+
+fn describe_dial(error: &DialError) -> String {
+    if let DialError::Untrusted {
+        kind: TlsFailure::WrongName,
+        address: Address::Tcp { host, .. },
+        ..
+    } = error
+    {
+        return format!(
+            "{error}: add the host with `muster tls renew DIR --client-host {host}`, and install \
+             the renewed certificate on that host"
+        );
+    }
+    error.to_string()
 }
 
 fn describe(error: &Status) -> String {

@@ -300,7 +300,7 @@ impl<'a> FirstStart<'a> {
         let clusters = snapshot.state.fleet().len();
         let restore = || disaster_recovery::restore_in(snapshot, predecessor, folder, &config.name);
         let group = block_in_place(restore)?.group;
-        tracing::info!(%name, %group, clusters, "backup restored");
+        tracing::info!(%name, %group, clusters, "backup restored: muster restore status lists what is left to do");
         created(folder, config)
     }
 }

@@ -177,6 +177,10 @@ pub enum Feature {
     PageLabels,
     /// An enrollment for one-time codes moves to the new address of its account.
     MovingEnrollments,
+
+    // Level 11
+    /// The quarantine has the time of the backup, and knows which unknown clusters have an agent.
+    RestoreChecklist,
 }
 
 impl Feature {
@@ -244,6 +248,7 @@ impl Feature {
             | Self::ChangingDisruptions
             | Self::PageLabels
             | Self::MovingEnrollments => 10,
+            Self::RestoreChecklist => 11,
         }
     }
 }

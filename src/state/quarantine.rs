@@ -8,14 +8,18 @@
 //! the list *untold*.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::record::Kind;
-use muster_log::{QuarantineRecord, RestoreCause, StrayRecord, StrayRecords};
+use muster_log::{AgentKind, QuarantineRecord, RestoreCause, StrayRecord, StrayRecords};
 
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
+
+/// pachd sends one heartbeat per hour, and does not repeat one that has failed.
+const PACHD_INTERVAL: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, Default)]
 pub struct Quarantine {
@@ -28,6 +32,8 @@ pub(crate) struct ActiveQuarantine {
     /// Empty unless the cause is a rollback.
     witness: String,
     since: LogTime,
+    /// The time of the restored state; none after a rollback, and below feature level 11.
+    backup: Option<LogTime>,
     unknown_clusters: OrdMap<Arc<str>, UnknownCluster>,
     unlisted_heartbeats: u64,
 }
@@ -37,6 +43,8 @@ pub(crate) struct ActiveQuarantine {
 pub struct UnknownCluster {
     pub heartbeats: u64,
     pub last_heartbeat: LogTime,
+    /// Unspecified if only pachd has sent heartbeats, and below feature level 11.
+    pub agent: AgentKind,
 }
 
 impl Quarantine {
@@ -60,6 +68,15 @@ impl Quarantine {
         self.active.as_ref().map(|active| active.since)
     }
 
+    pub(super) fn backup(&self) -> Option<LogTime> {
+        self.active.as_ref()?.backup
+    }
+
+    /// Until when a running cluster may not have sent its first heartbeat since the restore.
+    pub fn clusters_expected_until(&self) -> Option<LogTime> {
+        Some(self.since()? + PACHD_INTERVAL)
+    }
+
     /// The unknown clusters, ordered by ID.
     pub fn unknown_clusters(&self) -> impl Iterator<Item = (&str, &UnknownCluster)> {
         let unknown = self.active.iter().flat_map(|active| active.unknown_clusters.iter());
@@ -75,35 +92,38 @@ impl Quarantine {
         self.active.as_ref().map_or(0, |active| active.unlisted_heartbeats)
     }
 
-    pub(super) fn start(&mut self, cause: RestoreCause, since: LogTime) {
+    pub(super) fn start(&mut self, cause: RestoreCause, since: LogTime, backup: Option<LogTime>) {
         self.active = Some(ActiveQuarantine {
             cause,
             witness: String::new(),
             since,
+            backup,
             unknown_clusters: OrdMap::new(),
             unlisted_heartbeats: 0,
         });
     }
 
     pub(super) fn start_after_rollback(&mut self, witness: String, since: LogTime) {
-        self.start(RestoreCause::Rollback, since);
+        self.start(RestoreCause::Rollback, since, None);
         if let Some(active) = &mut self.active {
             active.witness = witness;
         }
     }
 
     /// Records a heartbeat with an unknown ID or secret. Returns false without a quarantine.
-    pub(super) fn record_unknown(&mut self, id: &str, now: LogTime) -> bool {
+    pub(super) fn record_unknown(&mut self, id: &str, agent: AgentKind, now: LogTime) -> bool {
         let Some(active) = &mut self.active else { return false };
         if let Some(cluster) = active.unknown_clusters.get_mut(id) {
             cluster.heartbeats = cluster.heartbeats.saturating_add(1);
             cluster.last_heartbeat = now;
+            if agent != AgentKind::Unspecified {
+                cluster.agent = agent;
+            }
         } else if active.unknown_clusters.len() < limits::UNKNOWN_CLUSTERS_MAX
             && limits::check_text("id", id, limits::TEXT_BYTES_MAX).is_ok()
         {
-            active
-                .unknown_clusters
-                .insert(Arc::from(id), UnknownCluster { heartbeats: 1, last_heartbeat: now });
+            let cluster = UnknownCluster { heartbeats: 1, last_heartbeat: now, agent };
+            active.unknown_clusters.insert(Arc::from(id), cluster);
         } else {
             active.unlisted_heartbeats = active.unlisted_heartbeats.saturating_add(1);
         }
@@ -127,6 +147,7 @@ impl Quarantine {
                 since_us: active.since.as_micros(),
                 untold: active.unlisted_heartbeats,
                 witness: active.witness.clone(),
+                backup_us: active.backup.map_or(0, LogTime::as_micros),
             })
         });
         let unknown = self.active.iter().flat_map(|active| active.unknown_clusters.iter());
@@ -134,6 +155,7 @@ impl Quarantine {
             id: id.as_ref().to_owned(),
             beats: cluster.heartbeats,
             last_us: cluster.last_heartbeat.as_micros(),
+            agent: cluster.agent.into(),
         });
         let unknown = RecordChunks::of(unknown).map(|strays| Kind::Strays(StrayRecords { strays }));
         head.into_iter().chain(unknown)
@@ -144,6 +166,7 @@ impl Quarantine {
             cause: record.cause(),
             witness: record.witness.clone(),
             since: record.since(),
+            backup: (record.backup_us != 0).then(|| LogTime::from_micros(record.backup_us)),
             unknown_clusters: OrdMap::new(),
             unlisted_heartbeats: record.untold,
         });
@@ -159,8 +182,11 @@ impl Quarantine {
             if last.is_some_and(|last| last >= record.id.as_str()) {
                 return Err(StateLoadError::OrderWrong("strays"));
             }
-            let cluster =
-                UnknownCluster { heartbeats: record.beats, last_heartbeat: record.last() };
+            let cluster = UnknownCluster {
+                heartbeats: record.beats,
+                last_heartbeat: record.last(),
+                agent: record.agent(),
+            };
             active.unknown_clusters.insert(Arc::from(record.id.as_str()), cluster);
         }
         Ok(())

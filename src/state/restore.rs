@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use muster_log::{AuditRecord, ConfirmRestore, Rejection, RestoreCause};
+use muster_log::{AuditRecord, ConfirmRestore, LostTime, Rejection, RestoreCause};
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, owner};
 
@@ -47,7 +48,17 @@ impl State {
         self.restart_lease = None;
         self.agent_handler().note_lost_id_tokens();
         self.agent_handler().record_discarded_time(backup);
-        self.quarantine.start(options.cause, self.time);
+        let stored_backup = self.has(Feature::RestoreChecklist).then_some(backup);
+        self.quarantine.start(options.cause, self.time, stored_backup);
+    }
+
+    /// The time after which an unconfirmed restore has lost all changes, if it is known.
+    pub fn restored_time(&self) -> Option<LogTime> {
+        if !self.quarantine.is_active() {
+            return None;
+        }
+        let discarded_after = self.management.unconfirmed_restore().map(LostTime::after);
+        self.quarantine.backup().or(discarded_after)
     }
 
     /// Whether this group may be a test copy beside a production that still runs: its restore is not

@@ -13,7 +13,7 @@ from provider import CLIENT_ID, CLIENT_SECRET, REDIRECT_URI
 
 ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/guides/installation.md"
-RESTORE_PAGE = ROOT / "docs/guides/restore.md"
+RESTORE_PAGE = ROOT / "docs/runbooks/recovery.md"
 PACKAGES = Path(os.environ["PACKAGES"])
 
 

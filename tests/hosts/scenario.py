@@ -184,7 +184,10 @@ def restore(replicas, pachd):
         host.boot()
         prepare(host)
 
-    page.run(*page.commands("On hosts", page.RESTORE_PAGE))
+    steps = page.commands("Restore a group", page.RESTORE_PAGE)
+    page.run(*(step for step in steps if "muster install --restore" in step))
+    until("the restored group", lambda: attempt("muster login --token-file installation/root-token").returncode == 0)
+    page.run(*(step for step in steps if step.startswith("muster restore")))
     shell("muster status --wait 5m")
     for host in replicas:
         wait_until_ready(host)

@@ -13,6 +13,7 @@ from rendering import GUIDE, ROOT, guide_values, load
 NAMESPACE = "enterprise"
 HOST = "muster.example"
 PROXY = "pachyderm-proxy"
+RECOVERY = ROOT / "docs/runbooks/recovery.md"
 
 
 def section(heading, page=GUIDE):
@@ -110,11 +111,20 @@ def restore(release, *flags):
 
 
 def read_root_token(release):
-    """Runs that step of the guide on restores, and checks that the server accepts the token."""
-    (step,) = (it for it in commands("## On Kubernetes", ROOT / "docs/guides/restore.md") if "get secret" in it)
+    """Runs that step of the runbook, and checks that the server accepts the token."""
+    (step,) = (it for it in commands("## Restore a group", RECOVERY) if "get secret" in it)
     run(release, step)
     server = ["--address", f"grpcs://{release.service_address()}:31650", "--server-cert", release.certificate]
     assert "pach:root" in release.run("muster", "auth", "whoami", "--token-file", "root-token", *server)
+
+
+def go_back_to(release, backup):
+    """Runs the commands for Kubernetes in "Go back to a backup", with the values that the release has now."""
+    release.write("muster.yaml", yaml.dump({name: it for name, it in release.values.items() if name != "restore"}))
+    for step in commands("### Go back to a backup", RECOVERY):
+        if step.startswith(("kubectl", "helm")):
+            run(release, step.replace("$backup", backup))
+    release.end_quarantine()
 
 
 def leave_pending_rollback(release):

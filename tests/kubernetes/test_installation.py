@@ -63,3 +63,20 @@ def test_a_backup_is_restored_after_the_loss_of_all_volumes(release):
     assert release.wait_voters(3)["group"] != lost
     with Members(release):
         guide.sign_in(release)
+
+
+def test_a_mistake_is_undone_with_an_earlier_backup(release):
+    if "backup" not in release.values:
+        release.upgrade(**guide.backup_values())
+
+    def muster(*arguments):
+        return release.run(*release.command(*arguments))
+
+    muster("policy", "create", "readers", "--selector=team=hr", "--group=hr", "--role=repoReader", "--yes")
+    before = muster("backup", "create").strip()
+    muster("policy", "delete", "readers", "--yes")
+
+    guide.go_back_to(release, before)
+
+    release.wait_voters(3)
+    assert "readers" in muster("policy", "list")

@@ -70,12 +70,10 @@ fn random_heartbeats(rng: &mut SeededRng, clusters: u64, id: String) -> RecordHe
         ids.push(format!("cluster-{}", rng.below(clusters)));
     }
     let heartbeat = |id: String| Beat {
-        report: None,
         secret_digest: random_secret(rng, &id),
         id,
         version: "2.6.4".into(),
-        auth_enabled: false,
-        client_id: String::new(),
+        ..Beat::default()
     };
     RecordHeartbeats { beats: ids.into_iter().map(heartbeat).collect() }
 }

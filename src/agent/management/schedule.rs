@@ -197,8 +197,8 @@ impl SyncLog {
     fn newer_state(&mut self, has_newer_state: bool) {
         if has_newer_state && !self.had_newer_state {
             warn!(
-                "Muster was restored from a backup, keeping the newer policies: confirm or change \
-                 the policies in Muster"
+                "Muster was restored from a backup, keeping the newer policies: an operator must \
+                 follow `muster restore status`"
             );
         }
         self.had_newer_state = has_newer_state;

@@ -93,18 +93,6 @@ fn upgrade_reminder(upgrade: &PendingUpgrade, now: LogTime) -> Option<DoctorFind
     ))
 }
 
-pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
-    if group.replicas.iter().filter(|replica| replica.voter).count() >= 3 {
-        return Vec::new();
-    }
-    vec![advice(
-        "The group has fewer than three voters, so it stops when one fails.",
-        "Run three replicas. In Helm, set replicas. After muster init, extend initial-cluster and \
-         run muster bundle. Otherwise, start each with --join and a join token from this command.",
-        "muster replica token",
-    )]
-}
-
 pub(super) fn zones(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
     let voters: Vec<&Report> = group.replicas.iter().filter(|replica| replica.voter).collect();
     let [first, _, ..] = voters.as_slice() else { return Vec::new() };
@@ -206,7 +194,7 @@ async fn if_single(text: String, replicas: &[ResolvedEndpoint]) -> Option<String
     ResolvedEndpoint::of(&address).await.is_one_of(replicas).then_some(text)
 }
 
-fn api_address(replica: &Report) -> Option<Address> {
+pub(super) fn api_address(replica: &Report) -> Option<Address> {
     let Ok(Address::Tcp { host, secured, .. }) = replica.peer_address.parse() else { return None };
     let port = replica.status.as_ref().map_or(0, |status| status.api_port);
     Some(Address::Tcp { host, port: port.try_into().ok()?, secured })

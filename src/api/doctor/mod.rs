@@ -5,6 +5,7 @@ mod access;
 pub(crate) mod alerts;
 mod audit;
 mod availability;
+mod joins;
 
 use std::collections::BTreeMap;
 
@@ -34,6 +35,8 @@ struct Facts {
     group: GroupStatus,
     /// The addresses in use that lead to a single replica.
     single_addresses: Vec<String>,
+    /// The hosts of the replicas whose API certificates lack their own host.
+    hosts_without_certificate: Vec<String>,
     public_address: PublicAddress,
     members_by_bundle: BTreeMap<String, Vec<String>>,
     /// The newest backup of each other group that competes for `latest` in this group's destination.
@@ -146,7 +149,15 @@ const CHECKS: &[Check] = &[
         passed_text: "At least three replicas vote",
         goal: "The group has at least three voters",
         added_in: None,
-        find: availability::voters,
+        find: joins::voters,
+    },
+    Check {
+        name: "host_certificates",
+        subject: "Certificates of the hosts",
+        passed_text: "No certificate was found that lacks its host's address",
+        goal: "No replica is known to have a certificate without the address of its host",
+        added_in: Some(Release::V0_11),
+        find: joins::host_certificates,
     },
     Check {
         name: "zones",
@@ -306,7 +317,9 @@ pub(crate) async fn examine(
 
     let single_addresses = availability::single_addresses(&state, &group).await;
     let other_backups = availability::other_backups(server).await;
+    let hosts_without_certificate = joins::hosts_without_certificate(&server.config, &group).await;
     let facts = Facts {
+        hosts_without_certificate,
         other_backups,
         server,
         config: &server.config,

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use muster_log::{AgentReport, Label, ProbeResult};
-use muster_proto::v1::AgentReport as WireReport;
+use muster_log::{AgentKind, AgentReport, Label, ProbeResult};
+use muster_proto::v1::{AgentReport as WireReport, AgentSetup};
 use muster_replica::Reader;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::attributes::check_report;
@@ -28,6 +28,7 @@ const INTERVAL_MIN: Duration = Duration::from_mins(1);
 pub(crate) struct AgentHeartbeat {
     /// `None` if the report is invalid, or if the group does not support reports.
     pub(crate) report: Option<Box<AgentReport>>,
+    pub(crate) kind: AgentKind,
     /// The recommended time until the next heartbeat.
     pub(crate) interval: Duration,
 }
@@ -50,12 +51,14 @@ impl AgentHeartbeat {
 
     fn new(report: Result<WireReport, &str>, id: &str, state: &State) -> Self {
         let interval = recommended_interval(state, id);
+        let kind =
+            agent_kind(report.as_ref().map_or(AgentSetup::Unspecified, WireReport::setup), state);
         let report = report
             .map_err(str::to_owned)
             .and_then(|report| checked(report, interval))
             .inspect_err(|reason| debug!(id, reason, "report of an agent ignored"));
         if !state.has(Feature::FleetMonitoring) {
-            return AgentHeartbeat { report: None, interval };
+            return AgentHeartbeat { report: None, kind, interval };
         }
 
         let report = report.ok().map(|mut report| {
@@ -69,7 +72,20 @@ impl AgentHeartbeat {
             omit_covered_problems(&mut report, id, state);
             Box::new(with_known_region(report, id, state))
         });
-        AgentHeartbeat { report, interval }
+        AgentHeartbeat { report, kind, interval }
+    }
+}
+
+fn agent_kind(setup: AgentSetup, state: &State) -> AgentKind {
+    if !state.has(Feature::RestoreChecklist) {
+        return AgentKind::Unspecified;
+    }
+    match setup {
+        AgentSetup::Unspecified => AgentKind::Unknown,
+        AgentSetup::EnrollmentToken => AgentKind::WithToken,
+        AgentSetup::Credentials => AgentKind::WithCredentials,
+        AgentSetup::Registration => AgentKind::Monitoring,
+        AgentSetup::Activation => AgentKind::Unspecified,
     }
 }
 
@@ -179,6 +195,7 @@ mod tests {
             labels: [("team".to_owned(), "data".to_owned())].into(),
             interval: Some(prost_types::Duration { seconds: 2, nanos: 0 }),
             problem: "pachd does not respond".to_owned(),
+            ..WireReport::default()
         }
     }
 

@@ -43,6 +43,7 @@ pub(super) fn start(
         if let Some(report) = report {
             let agent = AgentHeartbeat::read(report, &beat.id, &server.reader, call.deadline).await;
             beat.report = agent.report;
+            beat.set_agent(agent.kind);
             interval = Some(agent.interval);
         }
 
@@ -72,7 +73,7 @@ fn beat_of(request: HeartbeatRequest) -> Beat {
         version: request.version,
         auth_enabled: request.auth_enabled,
         client_id: request.client_id,
-        report: None,
+        ..Beat::default()
     }
 }
 

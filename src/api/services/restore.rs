@@ -1,11 +1,14 @@
 //! `muster.v1.Restore`: operator requests after a restore.
 
 use muster_actors::context::ServerContext;
-use muster_log::{ConfirmRestore, RestoreCause};
+use muster_log::{AgentKind, ConfirmRestore, RestoreCause};
 use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
-    RestoreStatusRequest, StrayCluster, restore_server,
+    RestoreStatusRequest, StrayCluster, StraySender, restore_server,
 };
+use muster_state::level::Feature;
+use muster_state::management::restores::AgentPolicies;
+use muster_state::quarantine::UnknownCluster;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
@@ -46,13 +49,9 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         Some(RestoreCause::Survivor) => RestoreOrigin::Survivor,
         Some(RestoreCause::Rollback) => RestoreOrigin::Rollback,
     };
-    let strays = quarantine.unknown_clusters().map(|(id, stray)| StrayCluster {
-        id: id.to_owned(),
-        beats: stray.heartbeats,
-        last_beat: stray.last_heartbeat.to_proto(),
-        registered: state.fleet().get(id).is_some(),
-    });
-    RestoreStatus {
+    let strays = quarantine.unknown_clusters().map(|(id, cluster)| stray(state, id, cluster));
+
+    let mut status = RestoreStatus {
         quarantined: quarantine.is_active(),
         origin: origin.into(),
         // A restore advances log time beyond the clock.
@@ -60,5 +59,52 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         strays: strays.collect(),
         untold_beats: quarantine.unlisted_heartbeats(),
         witness: quarantine.witness().to_owned(),
+        time: now.to_proto(),
+        backup_time: state.restored_time().and_then(LogTime::to_proto),
+        wait_until: quarantine.clusters_expected_until().and_then(LogTime::to_proto),
+        lost_locks: state.management().orphaned_locks().into_iter().map(str::to_owned).collect(),
+        ..RestoreStatus::default()
+    };
+    add_registered_clusters(state, &mut status);
+    status
+}
+
+fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {
+    let sender = match cluster.agent {
+        AgentKind::Unspecified if state.has(Feature::RestoreChecklist) => StraySender::Pachd,
+        AgentKind::Unspecified => StraySender::Unspecified,
+        AgentKind::Unknown => StraySender::Agent,
+        AgentKind::WithToken => StraySender::AgentWithToken,
+        AgentKind::WithCredentials => StraySender::AgentWithCredentials,
+        AgentKind::Monitoring => StraySender::MonitoringAgent,
+    };
+    StrayCluster {
+        id: id.to_owned(),
+        beats: cluster.heartbeats,
+        last_beat: cluster.last_heartbeat.to_proto(),
+        registered: state.fleet().get(id).is_some(),
+        sender: sender.into(),
+        managed: state.management().clusters().get(id).is_some(),
+    }
+}
+
+/// Counts the clusters that have reached the group, and lists those whose agents have newer data.
+fn add_registered_clusters(state: &State, status: &mut RestoreStatus) {
+    let restored = state.quarantine().since();
+    for (id, cluster) in state.fleet().iter() {
+        if cluster.is_own_registration(id) {
+            continue;
+        }
+
+        status.registered_clusters += 1;
+        if restored.is_some_and(|restored| state.fleet().last_heartbeat(cluster) >= restored) {
+            status.heard_clusters += 1;
+        }
+        if restored.is_some() && state.agents().has_wrong_client_secret(id) {
+            status.newer_secrets.push(id.to_string());
+        }
+        if matches!(state.agents().agent_policies(id), AgentPolicies::Newer(_)) {
+            status.newer_policies.push(id.to_string());
+        }
     }
 }

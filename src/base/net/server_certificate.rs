@@ -96,6 +96,15 @@ fn check_trusted(
     verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
 }
 
+/// Whether the first certificate in `pem` is valid for other hosts only. False if it cannot be read.
+pub fn lacks_host(pem: &str, host: &str) -> bool {
+    let chain = pem::certificates(pem).unwrap_or_default();
+    let Some(Ok(certificate)) = chain.first().map(ParsedCertificate::try_from) else {
+        return false;
+    };
+    ServerName::try_from(host).is_ok_and(|name| verify_server_name(&certificate, &name).is_err())
+}
+
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,

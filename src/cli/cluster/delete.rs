@@ -94,7 +94,7 @@ impl Delete {
                 "delete the cluster {} at {}, and stop monitoring it",
                 cluster.id, cluster.address
             ),
-            "up to Pachyderm 2.11, it loses its license at its next heartbeat".to_owned(),
+            "if it still gets its license from Muster, it loses it at its next heartbeat (up to Pachyderm 2.11)".to_owned(),
         ];
         let mut deleted_clients = Vec::new();
         if let Some(management) = cluster.management {
@@ -105,7 +105,7 @@ impl Delete {
                         .push(format!("keep the OIDC client {client}, so users can still log in"));
                 } else {
                     changes.push(format!(
-                        "delete the OIDC client {client}, which disables its logins"
+                        "delete the OIDC client {client}, which disables its logins through Muster"
                     ));
                     deleted_clients.push(client);
                 }

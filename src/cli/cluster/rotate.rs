@@ -9,7 +9,6 @@ use muster_proto::v1::{
 use muster_system::saturating_cast;
 use muster_text::go_duration;
 use muster_views::fleet::is_managed;
-use muster_views::management::failed_conditions;
 use serde::Serialize;
 use tonic::Status;
 
@@ -79,12 +78,6 @@ impl RotateSecrets {
         }
         options.show_plan(&shown)?;
         let unlisted = |status| fleet_failure(&server, "cannot list the clusters of", &status);
-        for id in matching(&server, &filter, lacks_client).await.map_err(unlisted)? {
-            output::write_stderr_line(&format!(
-                "warning: the OIDC client of {id} is not linked to the cluster, so its secret is \
-                 not rotated: enroll the cluster again"
-            ));
-        }
 
         let mut unfinished = Vec::new();
         if !options.dry_run {
@@ -163,10 +156,6 @@ async fn send(
         RotateSecretsRequest { filter: Some(filter.clone()), all, dry_run: mode == Mode::DryRun };
     let response = server.call(server.management().rotate_secrets(request)).await;
     response.map_err(|status| fleet_failure(server, "cannot rotate secrets at", &status))
-}
-
-fn lacks_client(cluster: &FleetCluster) -> bool {
-    cluster.management.iter().flat_map(failed_conditions).any(|failed| failed.name == "client")
 }
 
 /// The IDs of the clusters that match the filter and pass the test.

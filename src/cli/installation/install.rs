@@ -15,7 +15,7 @@ use super::running::{self, LocalReplica};
 use super::site::{Host, Site};
 use super::systemd::{self, Activation};
 use super::target::{DataKeyUse, Plan, Target};
-use super::{environment, settings};
+use super::{environment, moved_hosts, settings};
 use crate::output::{self, Exit, Failure};
 
 const CORRECT_FILES: &str = "correct the files of the installation, and run muster bundle";
@@ -59,8 +59,8 @@ impl Install {
                 "a waiting replica joins automatically once another host has restored the backup",
             )
             .hint(
-                "check muster restore status; only if the group is really lost, stop all replicas \
-                 and move their data away",
+                "if this host has restored the backup, install without --restore, and run muster \
+                 restore status; to go back to a backup, follow muster help runbook undo-a-mistake",
             ));
         }
         if self.to.is_none() && !target.has_data() {
@@ -71,10 +71,22 @@ impl Install {
         for warning in &plan.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
-        match target.owner {
-            Some(owner) => self.install_service(&target, owner, &plan).await,
-            None => self.install_in_folder(&target, &plan),
+        let installed = std::slice::from_ref(&plan.result);
+        if let Some(warning) = moved_hosts::certificate_warning(installed, "installation") {
+            output::write_stderr(&format!("warning: {warning}\n"));
         }
+
+        match target.owner {
+            Some(owner) => self.install_service(&target, owner, &plan).await?,
+            None => self.install_in_folder(&target, &plan)?,
+        }
+        if self.restore.as_ref().is_some_and(|backup| !backup.eq_ignore_ascii_case("none")) {
+            output::data(
+                "the restore starts when all hosts run; then muster restore status lists what is \
+                 left to do\n",
+            )?;
+        }
+        Ok(())
     }
 
     /// A mistake that the server's check finds costs no restart.

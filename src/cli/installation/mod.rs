@@ -10,6 +10,7 @@ mod git;
 mod init;
 mod install;
 mod license;
+mod moved_hosts;
 mod proxy;
 mod public_certificate;
 mod renewal;
@@ -107,6 +108,10 @@ impl Installation {
         for host in &site.hosts {
             self.complete(&site, host)?;
             bundles.push(self.bundle_of(&site, host, &shared)?);
+        }
+        let folder = quote(&self.0.to_string_lossy());
+        if let Some(warning) = moved_hosts::certificate_warning(&bundles, &folder) {
+            output::write_stderr(&format!("warning: {warning}\n"));
         }
         let revisions = self.note_revision(&bundles)?;
         for (host, mut bundle) in site.hosts.iter().zip(bundles) {

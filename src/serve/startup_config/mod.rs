@@ -289,7 +289,7 @@ fn finish_start(server: &ServerContext) {
     if server.reader.local().quarantine().is_active() {
         tracing::warn!(
             "the group is in quarantine until the restore is confirmed, so unknown clusters are told to retry their \
-             heartbeats: check muster restore status, then run muster restore confirm"
+             heartbeats: muster restore status lists what is left to do"
         );
     }
     let ignored = &server.config.environment.ignored;

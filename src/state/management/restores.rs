@@ -179,6 +179,13 @@ impl<'a> Agents<'a> {
         self.management.orphaned_locks_in(report).collect()
     }
 
+    /// Whether pachd has another secret of its OIDC client than the server, as after a lost rotation.
+    pub fn has_wrong_client_secret(self, id: &str) -> bool {
+        let report = self.management.clusters.report(id);
+        let observation = report.and_then(|report| report.observation.as_ref());
+        observation.is_some_and(|observation| observation.has_wrong_client_secret)
+    }
+
     pub fn agent_policies(self, id: &str) -> AgentPolicies<'a> {
         let management = &self.management;
         let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };

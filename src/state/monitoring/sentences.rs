@@ -168,8 +168,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
              changes are lost: follow the runbook \"Restored volumes\""
         ),
         Kind::RestoreQuarantined => {
-            "the group was restored: check muster restore status, then run muster restore confirm"
-                .to_owned()
+            "the group was restored: muster restore status lists what is left to do".to_owned()
         }
         Kind::RestoreConfirmed => "restore confirmed".to_owned(),
         Kind::PolicyChanged => format!("policy {subject} changed"),

@@ -1,8 +1,8 @@
 //! The command that checks and stores heartbeats.
 
 use muster_log::{
-    Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
-    RejectionKind,
+    AgentKind, Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats,
+    Rejection, RejectionKind,
 };
 use muster_system::saturating_cast;
 
@@ -55,7 +55,12 @@ fn receive_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
 fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     let now = state.time;
     let listed_before = state.quarantine.unknown_count();
-    if !state.quarantine.record_unknown(&heartbeat.id, now) {
+    let agent = if state.has(Feature::RestoreChecklist) {
+        heartbeat.agent()
+    } else {
+        AgentKind::Unspecified
+    };
+    if !state.quarantine.record_unknown(&heartbeat.id, agent, now) {
         state.monitor().record_rejected_secret(heartbeat, now);
         return BeatOutcome::IdOrSecretInvalid;
     }

@@ -305,6 +305,7 @@ impl<'a> ScriptLine<'a> {
             auth_enabled: self.values.contains_key("auth"),
             client_id: self.text("client"),
             report: self.agent_report().map(Box::new),
+            ..Beat::default()
         }
     }
 }

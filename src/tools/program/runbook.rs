@@ -12,7 +12,7 @@ const COMMAND: &str = "muster help runbook";
 #[derive(Debug, Args)]
 pub(super) struct Runbook {
     /// The title of a runbook or the name of an alert, such as `a-node-is-dead` or `MusterNoLeader`.
-    /// Other pages of the manual have names such as `guides/restore`.
+    /// Other pages of the manual have names such as `guides/backups`.
     name: Vec<String>,
 }
 

@@ -40,6 +40,10 @@ pub(super) async fn file(request: HttpRequest) -> HttpResponse {
         "" => "README.md",
         path => path,
     };
+    if let Some(present) = muster_manual::moved_to(path) {
+        let location = format!("/console/docs/{present}");
+        return HttpResponse::MovedPermanently().insert_header(("location", location)).finish();
+    }
     let content_type = match path.rsplit('.').next() {
         Some("png") => "image/png",
         Some("svg") => "image/svg+xml",

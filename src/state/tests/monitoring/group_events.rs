@@ -64,7 +64,7 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
     }
     expect![[r#"
         Muster was unavailable for 24h01m: heartbeats in this time are excused
-        the group was restored: check muster restore status, then run muster restore confirm"#]]
+        the group was restored: muster restore status lists what is left to do"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
 }
 

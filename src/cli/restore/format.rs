@@ -1,0 +1,285 @@
+//! The output of `muster restore status`.
+
+use std::fmt::Write as _;
+
+use muster_proto::v1::{RestoreOrigin, RestoreStatus, StrayCluster};
+use muster_text::escape::escape_line;
+use serde::Serialize;
+
+use super::checklist::{self, Step};
+use crate::format::go_format;
+use crate::format::relative_time::{ago, whole_seconds};
+use crate::format::table::{properties, table};
+
+/// The steps are wrapped, so that they fit an ordinary terminal.
+const LINE_CHARACTERS_MAX: usize = 96;
+
+fn origin_text(status: &RestoreStatus) -> String {
+    match status.origin() {
+        RestoreOrigin::Unspecified => {
+            "nothing: it was created empty although there are backups".to_owned()
+        }
+        RestoreOrigin::Snapshot => "a snapshot".to_owned(),
+        RestoreOrigin::Survivor => "the surviving replica of a lost group".to_owned(),
+        RestoreOrigin::Rollback => {
+            format!("older volumes: {} has a later state", status.witness)
+        }
+    }
+}
+
+pub(super) fn format_status(status: &RestoreStatus) -> String {
+    let mut text = if status.quarantined {
+        format_quarantine(status)
+    } else {
+        "not in quarantine: unknown clusters are rejected\n".to_owned()
+    };
+
+    let steps = checklist::steps(status);
+    if !steps.is_empty() {
+        text.push_str("\nWhat is left to do, in this order (replace the words in capitals):\n");
+    }
+    for (number, step) in (1..).zip(steps) {
+        let lines = wrap(&escape_line(&step.text));
+        let _ = writeln!(text, "\n{number}. {}", lines.join("\n   "));
+        for command in step.commands {
+            let _ = writeln!(text, "     {}", escape_line(&command));
+        }
+    }
+    text
+}
+
+fn format_quarantine(status: &RestoreStatus) -> String {
+    let mut lines = vec![
+        ("quarantine", "unknown clusters have to retry their heartbeats".to_owned()),
+        ("restored from", origin_text(status)),
+    ];
+    if let Some(backup) = &status.backup_time {
+        let age = ago(Some(backup), status.time.as_ref());
+        let time = whole_seconds(Some(backup));
+        lines.push(("data from", format!("{time} ({age}); later changes are lost")));
+    }
+    lines.push(("since", whole_seconds(status.since.as_ref())));
+    if status.registered_clusters > 0 {
+        let (heard, all) = (status.heard_clusters, status.registered_clusters);
+        lines.push(("known clusters", format!("{heard} of {all} have sent a heartbeat since")));
+    }
+    lines.push(("unknown clusters", status.strays.len().to_string()));
+    lines.push(("other heartbeats", status.untold_beats.to_string()));
+
+    let mut text = properties(&lines);
+    if !status.strays.is_empty() {
+        let rows: Vec<_> = status.strays.iter().map(stray_row).collect();
+        text.push_str(&table(["ID", "HEARTBEATS", "LAST", "WHY"], &rows));
+    }
+    text
+}
+
+fn wrap(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= LINE_CHARACTERS_MAX => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+fn stray_row(stray: &StrayCluster) -> [String; 4] {
+    let reason = if stray.registered { "wrong secret" } else { "not registered" };
+    let last = whole_seconds(stray.last_beat.as_ref());
+    [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
+}
+
+#[derive(Serialize)]
+pub(super) struct StatusJson<'a> {
+    quarantined: bool,
+    origin: String,
+    since: Option<String>,
+    strays: Vec<StrayJson<'a>>,
+    untold_beats: u64,
+    witness: &'a str,
+    backup_time: Option<String>,
+    wait_until: Option<String>,
+    lost_locks: &'a [String],
+    newer_secrets: &'a [String],
+    newer_policies: &'a [String],
+    steps: Vec<Step>,
+}
+
+#[derive(Serialize)]
+struct StrayJson<'a> {
+    id: &'a str,
+    beats: u64,
+    last_beat: Option<String>,
+    registered: bool,
+}
+
+pub(super) fn status_json(status: &RestoreStatus) -> StatusJson<'_> {
+    let time = |time: Option<&prost_types::Timestamp>| {
+        time.map(|time| go_format::rfc3339_or_nil(Some(time)))
+    };
+    let strays = status.strays.iter().map(|stray| StrayJson {
+        id: &stray.id,
+        beats: stray.beats,
+        last_beat: time(stray.last_beat.as_ref()),
+        registered: stray.registered,
+    });
+    StatusJson {
+        quarantined: status.quarantined,
+        origin: status.origin().as_str_name().trim_start_matches("RESTORE_ORIGIN_").to_lowercase(),
+        since: time(status.since.as_ref()),
+        strays: strays.collect(),
+        untold_beats: status.untold_beats,
+        witness: &status.witness,
+        backup_time: time(status.backup_time.as_ref()),
+        wait_until: time(status.wait_until.as_ref()),
+        lost_locks: &status.lost_locks,
+        newer_secrets: &status.newer_secrets,
+        newer_policies: &status.newer_policies,
+        steps: checklist::steps(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use muster_proto::v1::StraySender;
+    use prost_types::Timestamp;
+
+    use super::*;
+    use crate::output;
+
+    const RESTORED: i64 = 1_621_622_256;
+
+    fn at(minutes: i64) -> Timestamp {
+        Timestamp { seconds: RESTORED + minutes * 60, nanos: 0 }
+    }
+
+    fn quarantine_after(minutes: i64) -> RestoreStatus {
+        RestoreStatus {
+            quarantined: true,
+            origin: RestoreOrigin::Snapshot.into(),
+            since: Some(at(0)),
+            time: Some(at(minutes)),
+            backup_time: Some(at(-40)),
+            wait_until: Some(at(60)),
+            registered_clusters: 5,
+            heard_clusters: 4,
+            ..RestoreStatus::default()
+        }
+    }
+
+    fn stray(id: &str, sender: StraySender) -> StrayCluster {
+        let last_beat = Some(at(1));
+        StrayCluster {
+            id: id.to_owned(),
+            beats: 3,
+            last_beat,
+            sender: sender.into(),
+            ..StrayCluster::default()
+        }
+    }
+
+    #[test]
+    fn each_loss_has_its_command_and_none_is_confirm() {
+        let status = RestoreStatus {
+            strays: vec![
+                stray("payroll", StraySender::AgentWithToken),
+                stray("legal", StraySender::AgentWithCredentials),
+                stray("lab 2", StraySender::Pachd),
+                StrayCluster { registered: true, ..stray("old", StraySender::Pachd) },
+                StrayCluster { registered: true, managed: true, ..stray("hr", StraySender::Pachd) },
+            ],
+            lost_locks: vec!["bob@example.com".to_owned()],
+            newer_secrets: vec!["hr".to_owned(), "sales".to_owned()],
+            newer_policies: vec!["sales".to_owned()],
+            ..quarantine_after(2)
+        };
+        expect![[r#"
+            quarantine:       unknown clusters have to retry their heartbeats
+            restored from:    a snapshot
+            data from:        2021-05-21T17:57:36Z (42m00s ago); later changes are lost
+            since:            2021-05-21T18:37:36Z
+            known clusters:   4 of 5 have sent a heartbeat since
+            unknown clusters: 5
+            other heartbeats: 0
+            ID       HEARTBEATS  LAST                  WHY
+            payroll  3           2021-05-21T18:38:36Z  not registered
+            legal    3           2021-05-21T18:38:36Z  not registered
+            lab 2    3           2021-05-21T18:38:36Z  not registered
+            old      3           2021-05-21T18:38:36Z  wrong secret
+            hr       3           2021-05-21T18:38:36Z  wrong secret
+
+            What is left to do, in this order (replace the words in capitals):
+
+            1. Lock these users again, or unlock them. Their agents keep the locks, but Muster has lost them.
+                 muster user lock bob@example.com
+
+            2. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the
+               tier and all labels that it had, or policies will remove the roles of its users. Put the token
+               into the agent's --enrollment-token-file (in Helm, the Secret muster-agent). The agent needs no
+               restart.
+                 muster cluster enrollment-token create --reusable --cluster=payroll --region REGION --tier TIER --label KEY=VALUE
+
+            3. Repeat the enrollment of each cluster that you have enrolled by hand. DIR must have its latest
+               credentials, because older ones lock the agent out. Give the cluster the region, the tier and
+               all labels that it had, or policies will remove the roles of its users.
+                 muster cluster create legal --force --cluster PACHD --out DIR --region REGION --tier TIER --label KEY=VALUE
+
+            4. Register each cluster that is not managed again, with the cluster as pachctl's active context
+               and Muster as its enterprise context. If Pachyderm's chart registers the cluster, restart its
+               pachd instead. If an agent monitors the cluster, restart the agent afterwards.
+                 pachctl enterprise register --id='lab 2'
+                 muster license delete-cluster --id=old && pachctl enterprise register --id=old
+
+            5. Repeat the rotations of secrets that the restore has lost.
+                 muster cluster rotate-secrets hr
+                 muster cluster rotate-secrets sales
+
+            6. Repeat all lost changes of policies with one command, because the first change replaces all
+               newer policies at sales. `muster export policies` writes a file to edit. To accept the restored
+               policies instead, run `muster policy confirm`.
+                 muster apply --prune --file FILE
+
+            7. Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this table
+               names each kind.
+                 muster help runbook after-a-restore
+
+            8. Wait until 2021-05-21T19:37:36Z (in 58m00s). pachd sends one heartbeat per hour, so further
+               unknown clusters may appear until then.
+
+            9. Check again. When nothing else is left, this list says how to end the quarantine.
+                 muster restore status
+        "#]].assert_eq(&format_status(&status));
+        assert_eq!(output::to_json(status_json(&status))["strays"][3]["registered"], true);
+    }
+
+    #[test]
+    fn confirm_is_named_only_after_the_wait() {
+        let names_confirm = |status| format_status(&status).contains("muster restore confirm");
+        assert!(!names_confirm(quarantine_after(59)));
+        assert!(names_confirm(quarantine_after(60)));
+        assert!(!names_confirm(RestoreStatus { heard_clusters: 0, ..quarantine_after(60) }));
+        let newer_secrets = vec!["hr".to_owned()];
+        assert!(!names_confirm(RestoreStatus { newer_secrets, ..quarantine_after(60) }));
+    }
+
+    #[test]
+    fn without_the_sender_both_repairs_are_offered() {
+        let strays = vec![stray("lab", StraySender::Unspecified)];
+        let text = format_status(&RestoreStatus { strays, ..quarantine_after(2) });
+        assert!(text.contains("--cluster=lab") && text.contains("register --id=lab"), "{text}");
+    }
+
+    #[test]
+    fn without_a_restore_nothing_is_left() {
+        assert_eq!(
+            format_status(&RestoreStatus::default()),
+            "not in quarantine: unknown clusters are rejected\n"
+        );
+    }
+}
