@@ -1,7 +1,8 @@
 """Runs the stand-in for pachd as a process: run_pachd.py NAME
 
 It writes its port to NAME.port, and its roles to NAME.roles. Once it is registered, it sends a heartbeat every
-other second, and appends the result to NAME.heartbeats.
+other second, and appends the result to NAME.heartbeats. It does not repeat a secret that a restored group lacks,
+because the real pachd is too slow to exhaust the limit for wrong secrets.
 """
 
 import json
@@ -37,12 +38,18 @@ def heartbeat_result(pachd):
 def main(name):
     pachd = Pachd("127.0.0.1", Route())
     Path(f"{name}.port").write_text(str(pachd.port))
+    refused = None
     while True:
         time.sleep(2)
         Path(f"{name}.roles").write_text(json.dumps(pachd.roles_by_subject))
-        if pachd.registration:
-            with Path(f"{name}.heartbeats").open("a") as log:
-                print(heartbeat_result(pachd), file=log)
+        registration = pachd.registration
+        if not registration or registration is refused:
+            continue
+        result = heartbeat_result(pachd)
+        with Path(f"{name}.heartbeats").open("a") as log:
+            print(result, file=log)
+        if "was restored" in result:
+            refused = registration
 
 
 main(sys.argv[1])
