@@ -41,7 +41,7 @@ jobs:
           init-shell: none
       - uses: helm/kind-action@v1
         with:
-          version: v0.30.0
+          version: v0.33.0 # Kubernetes 1.37
           install_only: true
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - uses: Swatinem/rust-cache@v2

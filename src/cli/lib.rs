@@ -23,6 +23,7 @@ pub mod key_files;
 pub mod license_authority;
 mod login;
 pub mod output;
+mod own_program;
 mod pachctl;
 mod policy;
 pub mod progress;

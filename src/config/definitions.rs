@@ -215,8 +215,8 @@ settings! {
         "pod-revision",
         "TEXT",
         "",
-        "Identifies the template of the Kubernetes pod, so that the restart lease of a rollout lasts \
-         until all its pods have the new one. The Helm chart sets it for several regions.",
+        "Identifies the template of the Kubernetes pod, so that the check before an upgrade knows \
+         which pods it restarts. The Helm chart sets it.",
     ),
     DEFER_FINALIZATION = switch(
         "defer-finalization",
@@ -600,6 +600,7 @@ pub struct Flags {
     pub(super) given: Vec<(&'static str, Vec<String>)>,
     pub(super) file: Option<String>,
     pub check_config: bool,
+    pub check_values: bool,
     pub print_config: bool,
 }
 
@@ -624,6 +625,7 @@ impl clap::FromArgMatches for Flags {
         let mut flags = Flags {
             file: matches.get_one::<String>("config").cloned(),
             check_config: matches.get_flag("check-config"),
+            check_values: matches.get_flag("check-values"),
             print_config: matches.get_flag("print-config"),
             ..Flags::default()
         };
@@ -659,6 +661,10 @@ impl clap::Args for Flags {
                     .action(ArgAction::SetTrue)
                     .help("Validate the configuration and exit."),
             )
+            .arg(Arg::new("check-values").long("check-values").action(ArgAction::SetTrue).help(
+                "Validate the settings, roles, connectors and clients of a running replica, \
+                         and exit. The files that they name need not exist.",
+            ))
             .arg(
                 Arg::new("print-config")
                     .long("print-config")

@@ -139,6 +139,11 @@ impl Settings {
         self
     }
 
+    /// Whether the file with settings could not be read.
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
     pub(super) fn values(&self, setting: Setting) -> &[String] {
         self.values.get(setting.name).map_or(&[], |(values, _)| values)
     }

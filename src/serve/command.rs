@@ -20,6 +20,10 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         output::data(&settings.print())?;
     }
 
+    if flags.check_values {
+        return check_values(&settings);
+    }
+
     let config = Config::check(&settings)
         .map_err(|error| error.0.into_iter().fold(invalid_config(), Failure::cause))?;
     if flags.print_config && !flags.check_config {
@@ -45,6 +49,14 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
 
 fn invalid_config() -> Failure {
     Failure::new("invalid configuration").exit(Exit::InvalidConfig)
+}
+
+fn check_values(settings: &Settings) -> Result<(), Failure> {
+    let errors = serve::check_values::errors(settings);
+    if !errors.is_empty() {
+        return Err(errors.into_iter().fold(invalid_config(), Failure::cause));
+    }
+    output::data("the values are valid\n")
 }
 
 /// Ends `--check-config`, which also fails for errors in the environment.

@@ -4,6 +4,7 @@
 mod abandoned_learners;
 mod auto_join;
 mod certificates;
+mod check_values;
 mod clock_skew;
 pub(crate) mod command;
 mod diagnostics;
@@ -16,6 +17,7 @@ mod login_clock;
 mod membership_log;
 mod new_group;
 mod outdated_data;
+mod own_name;
 mod reload;
 mod resources;
 mod restore;
@@ -314,6 +316,7 @@ fn start_tasks(
         supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
         supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
         supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
+        supervisor.restartable("own-name", server, own_name::watch),
         supervisor.restartable("membership-log", server, membership_log::watch),
         supervisor.restartable("revision", server, revision::follow),
         supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),

@@ -17,7 +17,7 @@ REGIONS = ["eu", "us", "ap"]
 # The test's own address, which also routes between the clusters.
 ROUTER = "10.201.0.100"
 S3_ENDPOINT = f"http://{ROUTER}:9000"
-HOSTNAME = "external-dns.alpha.kubernetes.io/hostname"
+HOSTNAME = "external-dns.kubernetes.io/hostname"
 
 
 def shell(script, *prefix):

@@ -4,7 +4,7 @@ import guide
 import pytest
 from cluster import REPOSITORY, until
 from members import Members
-from release import identities
+from release import PODS, identities
 
 
 @pytest.fixture
@@ -28,17 +28,36 @@ def test_an_upgrade_loses_no_heartbeat(release):
     # The upgrade also turns on the backups, which saves the test of the restore a rollout.
     with Members(release).register(), release.orderly_rollout():
         image = {"repository": REPOSITORY, "tag": "next"}
-        release.upgrade(image=image, upgrade={"minReadySeconds": 2}, **guide.backup_values())
+        # The ConfigMap for this CA does not exist yet when the check runs.
+        identity = release.values["identity"] | {"caCertificates": release.read("muster-secrets/tls/api-ca.crt")}
+        release.upgrade(image=image, identity=identity, **guide.backup_values())
 
     assert identities(release.wait_voters(3)) == identities(before)
 
 
+def test_an_invalid_value_reaches_no_pod(release):
+    pods = [release.uid(pod) for pod in PODS]
+    identity = release.values["identity"]
+    for values, reason in [
+        ({"settings": {"drain-delay": 10}}, "drain-delay"),
+        ({"auth": {"roleBindings": {"group:platform": ["clusterAdmn"]}}}, "clusterAdmn"),
+        ({"identity": identity | {"connectors": {"value": [{"id": "a", "name": "A", "type": "oidk"}]}}}, "oidk"),
+        ({"identity": identity | {"clients": {"value": "- id: [wiki"}}}, "IDP_ADDITIONAL_CLIENTS"),
+        ({"identity": identity | {"caCertificates": "no certificate"}}, "issuer-ca"),
+    ]:
+        log = release.refused_upgrade(**values)
+        assert "no pod was changed" in log and reason in log, log
+    assert [release.uid(pod) for pod in PODS] == pods
+
+
 def test_a_wrong_value_stops_the_rollout_until_a_rollback(release):
+    # The rollback returns to this revision, and not to one that the check has refused.
+    release.upgrade()
     serving = [release.uid("muster-0"), release.uid("muster-1")]
     status = release.command_in("muster-0", "status")
 
     with Members(release).register():
-        release.start_upgrade("--set", "auth.roleBindings.group:platform={clusterAdmn}")
+        release.start_upgrade("--no-hooks", "--set", "auth.roleBindings.group:platform={clusterAdmn}")
         until("the refusal", lambda: "the role binding of" in release.attempt(*status).stdout)
         guide.sign_in(release)
         assert not release.is_ready("muster-2")

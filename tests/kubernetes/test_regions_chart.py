@@ -47,6 +47,7 @@ def test_a_region_keeps_its_name_and_annotations_are_templates():
     assert rendered("regions")["Service/muster-us-1"]["metadata"]["annotations"] == {
         "balancer.example/name": "us/muster-us-1/muster-us-1.peers.example",
         "external-dns.alpha.kubernetes.io/hostname": "muster-us-1.peers.example",
+        "external-dns.kubernetes.io/hostname": "muster-us-1.peers.example",
     }
 
 

@@ -335,15 +335,19 @@ upgrade:
   # Keep helm rollback possible after an upgrade, until you run `muster upgrade finalize`. Recommended.
   # Turning this off finalizes a pending upgrade.
   deferFinalization: false
-  # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
+  # Before an upgrade or rollback, check the new values and the group's health, and make pod 0 the leader.
   check: true
+  # Keep a stopped rollout from spreading to the other pods on Kubernetes 1.37 and later. Recommended.
+  # It installs a ValidatingAdmissionPolicy, which needs cluster-wide rights.
+  guard: false
   # How long that check waits for a healthy group. Replicas that do not respond can add a few minutes.
   # Default: 1m; with several regions 4m, because it also waits for their rollouts.
   timeout: null
   # Only pods with this ordinal or a higher one are updated.
   partition: 0
-  # The pause between two pods. Kubernetes 1.33 and earlier ignore it, but still wait until a pod is ready.
-  minReadySeconds: 10
+  # A pause after a pod is ready, before the next one is updated. Kubernetes 1.33 and earlier ignore it. From 1.37,
+  # an upgrade stops all pods together that have been ready for less than this time, so the check waits for them.
+  minReadySeconds: 0
 
 podDisruptionBudget:
   enabled: true

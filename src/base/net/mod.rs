@@ -9,6 +9,7 @@ pub mod dial;
 pub mod error_reason;
 pub mod failover;
 pub mod http_client;
+pub mod lookup;
 pub mod metadata;
 pub mod muster_address;
 pub mod outbound;

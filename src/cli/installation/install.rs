@@ -1,9 +1,9 @@
 //! `muster install`: puts a bundle on this host, and takes it back if the replica does not start with it.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use clap::Args;
 use muster_views::shell::quote;
@@ -17,6 +17,7 @@ use super::systemd::{self, Activation};
 use super::target::{DataKeyUse, Plan, Target};
 use super::{environment, moved_hosts, settings};
 use crate::output::{self, Exit, Failure};
+use crate::own_program;
 
 const CORRECT_FILES: &str = "correct the files of the installation, and run muster bundle";
 
@@ -99,20 +100,18 @@ impl Install {
     }
 
     fn check(&self, target: &Target, plan: &Plan) -> Result<(), Failure> {
-        let failed = |error: io::Error| Failure::new("cannot check the settings").caused_by(&error);
-        let mut server = Command::new(std::env::current_exe().map_err(failed)?);
-        server.args(["serve", "--check-config", "--config"]).arg(target.config.join(SETTINGS));
-        server.args(self.restore_flag());
-        server.envs(environment::variables(&plan.result.text(ENVIRONMENT))?);
-        let checked = server.output().map_err(failed)?;
-        if checked.status.success() {
+        let mut arguments: Vec<OsString> = vec!["--check-config".into(), "--config".into()];
+        arguments.push(target.config.join(SETTINGS).into());
+        arguments.extend(self.restore_flag().map(OsString::from));
+        let environment = plan.result.text(ENVIRONMENT);
+        let variables = environment::variables(&environment)?;
+        let Some(causes) = own_program::configuration_errors(&arguments, variables)? else {
             return Ok(());
-        }
+        };
 
-        let report = String::from_utf8_lossy(&checked.stderr);
-        let causes = report.lines().filter_map(|line| line.strip_prefix("  cause: "));
         let failure = Failure::new("nothing was installed, because the replica could not start");
-        Err(causes.fold(failure, Failure::cause).hint(CORRECT_FILES).exit(Exit::InvalidConfig))
+        let failure = causes.into_iter().fold(failure, Failure::cause);
+        Err(failure.hint(CORRECT_FILES).exit(Exit::InvalidConfig))
     }
 
     fn restore_flag(&self) -> Option<String> {

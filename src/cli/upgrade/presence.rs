@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use muster_base::net::address::Address;
 use muster_base::net::dial;
+use muster_base::net::lookup::is_unknown_name;
 use tokio::time::timeout;
 
 /// For a connection or a lookup within the cluster.
@@ -107,17 +108,6 @@ async fn look_up(name: String) -> Lookup {
         Err(error) if is_unknown_name(&error) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// The standard library keeps only the text of `EAI_NONAME` and `EAI_NODATA`, by glibc or musl.
-fn is_unknown_name(error: &io::Error) -> bool {
-    const TEXTS: [&str; 4] = [
-        "Name or service not known",
-        "No address associated with hostname",
-        "Name does not resolve",
-        "Name has no usable address",
-    ];
-    TEXTS.iter().any(|text| error.to_string().ends_with(text))
 }
 
 fn is_own(address: IpAddr) -> bool {

@@ -1,5 +1,6 @@
 //! `muster upgrade prepare`: what Kubernetes cannot check before it updates a `StatefulSet`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -18,6 +19,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Exit, Failure};
+use crate::own_program;
 use crate::replica::health::health_of;
 
 /// Also after the time limit: the first connections may reach a replica that hangs.
@@ -30,11 +32,15 @@ const CHECK_NETWORK: &str =
     "check that network policies and the mesh allow this pod to reach the DNS and the Service";
 const SKIP_FOR_NEW_ADDRESS: &str = "if this update changes the certificate, the TLS mode or the \
     Service, make sure with helm test that the group is healthy, and then run helm upgrade \
-    --no-hooks (or set upgrade.check: false); that costs the quorum if a replica is down";
+    --no-hooks (or set upgrade.check: false); that can cost the quorum if a replica is down";
 const REPAIR_FIRST: &str = "repair the group first, and restart no other pod until then; a pod that \
     is Pending needs a free node, so uncordon or add one";
-const COST_OF_SKIPPING: &str = "helm upgrade --no-hooks skips this check, but Kubernetes then stops \
-    a healthy pod first: without a quorum, Muster has an outage until that pod is ready again";
+const COST_OF_SKIPPING: &str = "helm upgrade --no-hooks skips this check, and so does helm rollback \
+    --no-hooks. Kubernetes 1.37 and later then replaces the unready pods first, which is safe if the \
+    update repairs them. An earlier Kubernetes stops a healthy pod first: without a quorum, Muster \
+    has an outage until that pod is ready again";
+const REVERT_AT_ONCE: &str = "if the rollout stops at a pod, revert it at once: from Kubernetes 1.37, \
+    every other pod that is unready for a moment gets the new values too, unless upgrade.guard is set\n";
 const NO_LEASE: &str =
     "the group has no restart lease before feature level 9: update one release at a time\n";
 /// The hook cannot know whether it runs for an upgrade or for a rollback.
@@ -59,13 +65,23 @@ pub(crate) struct Prepare {
     /// to load a new certificate or root token.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
     timeout: Duration,
-    /// The pod-revision of the replicas after the update. With it, the restart lease lasts exactly until all
-    /// pods are updated.
+    /// The pod-revision of the replicas after the update. With it, an update that restarts no pod passes,
+    /// and the restart lease lasts exactly until all pods are updated.
     #[arg(long, env = "MUSTER_POD_REVISION", value_name = "TEXT")]
     pod_revision: Option<String>,
     /// The lowest ordinal that the update replaces.
     #[arg(long, env = "MUSTER_UPGRADE_PARTITION", value_name = "ORDINAL", default_value_t = 0)]
     partition: u32,
+    /// The `minReadySeconds` of the `StatefulSet`. With it, the check waits until Kubernetes counts the ready
+    /// pods as available.
+    #[arg(long, env = "MUSTER_UPGRADE_MIN_READY_SECONDS", value_name = "SECONDS")]
+    min_ready_seconds: Option<u32>,
+    /// First check the settings in this command's environment, as `muster serve --check-values` does.
+    #[arg(long, env = "MUSTER_UPGRADE_CHECK_VALUES")]
+    check_values: bool,
+    /// An admission policy keeps a stopped rollout from spreading, so print no warning about that.
+    #[arg(long, env = "MUSTER_UPGRADE_HAS_GUARD")]
+    has_guard: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -76,12 +92,16 @@ impl Prepare {
     }
 
     async fn check(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        if self.check_values {
+            check_values()?;
+        }
+
         // The update may be the one that creates their Secrets.
         self.connection.ignore_missing_files();
         output::data(&format!("checking the group of {}\n", escape(&self.statefulset)))?;
         let Some(group) = self.find_group(invocation).await? else { return Ok(()) };
         check_feature_level(&group)?;
-        let mut check = UpdateCheck::new(&self.statefulset);
+        let mut check = UpdateCheck::new(&self.statefulset, self.pod_revision.clone());
         self.check_scale_down(&check, &group)?;
 
         let deadline = Instant::now() + self.timeout;
@@ -99,6 +119,11 @@ impl Prepare {
             let is_time_over = now >= deadline || invocation.deadline.is_some_and(|end| end <= now);
             let found = match check.judge(&group, is_time_over) {
                 Verdict::Wait(found) => found,
+                Verdict::RestartsNoPod(faults) => {
+                    let faults = escape(&faults.join("; ")).into_owned();
+                    output::write_stderr_line(&format!("warning: {faults}"));
+                    return output::data("the update restarts no running pod, so it may start\n");
+                }
                 Verdict::MayStart => {
                     self.take_lease(&check, &server, &group).await?.into_iter().collect()
                 }
@@ -117,6 +142,13 @@ impl Prepare {
             tokio::time::sleep(RETRY_DELAY).await;
         };
         lead_with_last_pod(&check, &server, &group).await?;
+        if let Some(seconds) = self.min_ready_seconds {
+            let min_ready = Duration::from_secs(seconds.into());
+            tokio::time::sleep(check.time_until_available(&group, min_ready)).await;
+        }
+        if !self.has_guard {
+            output::data(REVERT_AT_ONCE)?;
+        }
         output::data("the group is ready for the update\n")
     }
 
@@ -220,6 +252,15 @@ impl Prepare {
         let commands: Vec<String> = surplus.chunks(2).map(remove).collect();
         Err(Failure::new(what).hint(commands.join("; ")))
     }
+}
+
+fn check_values() -> Result<(), Failure> {
+    let errors = own_program::configuration_errors(&["--check-values".into()], BTreeMap::new())?;
+    let Some(errors) = errors else { return Ok(()) };
+    let failure =
+        Failure::new("no pod was changed, because the replicas would refuse the new values");
+    let failure = errors.into_iter().fold(failure, Failure::cause);
+    Err(failure.hint("correct the values, and repeat the upgrade").exit(Exit::InvalidConfig))
 }
 
 fn refusal(check: &UpdateCheck, group: &GroupStatus, found: Vec<String>) -> Failure {

@@ -1,5 +1,8 @@
-//! When the `StatefulSet` of a Helm release may be updated. Kubernetes replaces its pods from the highest
-//! ordinal to 0, and starts even if other pods are down.
+//! When the `StatefulSet` of a Helm release may be updated. Up to 1.36, Kubernetes replaces its pods from
+//! the highest ordinal to 0, and starts even if other pods are down. From 1.37, it first replaces all
+//! unavailable pods at once. A feature gate selects the rule, so the check must be right under both.
+
+use std::time::Duration;
 
 use muster_hooks::mutant;
 use muster_proto::v1::{GroupStatus, Report};
@@ -8,12 +11,20 @@ use muster_views::group_health::Redundancy;
 use super::{obstacles, unavailability};
 use crate::replica::health::health_of;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// From a replica's readiness until the controller knows of it: the startup probe, the readiness probe,
+/// and the update of the pod's status.
+const PROBE_DELAY: Duration = Duration::from_secs(5);
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The update may start once it has the restart lease, if the group has further releases.
     MayStart,
     /// The update may start even if it cannot get the lease.
     MayStartWithoutLease,
+    /// The group has these faults, but the update restarts no running pod. It may be their repair, as
+    /// when it corrects a firewall.
+    RestartsNoPod(Vec<String>),
     Wait(Vec<String>),
 }
 
@@ -21,13 +32,15 @@ pub enum Verdict {
 #[derive(Debug)]
 pub struct UpdateCheck {
     statefulset: String,
+    /// Of the pods after the update, if it is known.
+    pod_revision: Option<String>,
     /// The pod that is replaced first was broken at every look. An evicted pod would have returned.
     is_first_pod_lost: bool,
 }
 
 impl UpdateCheck {
-    pub fn new(statefulset: &str) -> UpdateCheck {
-        UpdateCheck { statefulset: statefulset.to_owned(), is_first_pod_lost: true }
+    pub fn new(statefulset: &str, pod_revision: Option<String>) -> UpdateCheck {
+        UpdateCheck { statefulset: statefulset.to_owned(), pod_revision, is_first_pod_lost: true }
     }
 
     pub fn judge(&mut self, group: &GroupStatus, is_time_over: bool) -> Verdict {
@@ -58,7 +71,31 @@ impl UpdateCheck {
         if found.is_empty() || self.is_safe_correction(group, first) {
             return Verdict::MayStart;
         }
+        // A post-renderer can change the pods without changing their revision, so another release keeps
+        // its turn for as long as possible.
+        if self.restarts_no_pod(group) && (self.other_holder(group).is_none() || is_time_over) {
+            return Verdict::RestartsNoPod(found);
+        }
         Verdict::Wait(found)
+    }
+
+    /// Whether all pods that respond have the new revision already. The version shows an image that a
+    /// post-renderer has replaced, because this check runs with the new image.
+    fn restarts_no_pod(&self, group: &GroupStatus) -> bool {
+        let Some(revision) = &self.pod_revision else { return false };
+        let mut running = self.pods(group).filter_map(|pod| pod.status.as_ref()).peekable();
+        running.peek().is_some()
+            && running.all(|pod| pod.pod_revision == *revision && pod.version == VERSION)
+    }
+
+    /// How long until Kubernetes counts all ready pods as available. From 1.37, it would otherwise stop
+    /// them together.
+    pub fn time_until_available(&self, group: &GroupStatus, min_ready: Duration) -> Duration {
+        let ready = self.pods(group).filter(|pod| is_ready(pod));
+        let Some(shortest) = ready.filter_map(|pod| pod.status.as_ref()?.ready_ms).min() else {
+            return Duration::ZERO;
+        };
+        (min_ready + PROBE_DELAY).saturating_sub(Duration::from_millis(shortest))
     }
 
     /// Whether this release has an unavailable pod, no other release needs to go first, and the quorum
@@ -161,7 +198,7 @@ mod tests {
             (&["eu-0"], "us", false),
             (&["ap-0"], "eu", false),
         ] {
-            let verdict = UpdateCheck::new("eu").judge(&five_voters(down, holder), false);
+            let verdict = UpdateCheck::new("eu", None).judge(&five_voters(down, holder), false);
             assert_eq!(verdict == Verdict::MayStart, may_start, "{down:?}, {holder}: {verdict:?}");
         }
     }
@@ -174,7 +211,7 @@ mod tests {
             let member = MemberStatus { id: peer.to_owned(), contact, ..MemberStatus::default() };
             replicas[at].status.as_mut().unwrap().members = vec![member];
         }
-        let Verdict::Wait(found) = UpdateCheck::new("m").judge(&group(replicas.into()), true)
+        let Verdict::Wait(found) = UpdateCheck::new("m", None).judge(&group(replicas.into()), true)
         else {
             panic!("the update may start");
         };
@@ -182,14 +219,47 @@ mod tests {
     }
 
     #[test]
+    fn an_update_that_restarts_no_running_pod_passes_despite_faults_elsewhere() {
+        let judge = |revisions: [&str; 2], version: &str| {
+            let mut group = five_voters(&["ap-0"], "");
+            for (pod, revision) in group.replicas[1..3].iter_mut().zip(revisions) {
+                let status = pod.status.as_mut().unwrap();
+                status.pod_revision = revision.to_owned();
+                status.version = version.to_owned();
+            }
+            UpdateCheck::new("eu", Some("new".to_owned())).judge(&group, false)
+        };
+        assert!(matches!(judge(["new", "new"], VERSION), Verdict::RestartsNoPod(_)));
+        assert!(matches!(judge(["old", "new"], VERSION), Verdict::Wait(_)));
+        assert!(matches!(judge(["new", "new"], "0.1.0"), Verdict::Wait(_)));
+    }
+
+    #[test]
+    fn the_check_waits_for_the_pod_that_became_ready_last() {
+        let mut group = five_voters(&[], "");
+        for (pod, seconds) in group.replicas.iter_mut().zip([0, 4, 60, 0, 0]) {
+            pod.status.as_mut().unwrap().ready_ms = Some(seconds * 1000);
+        }
+        let wait =
+            UpdateCheck::new("eu", None).time_until_available(&group, Duration::from_secs(10));
+        assert_eq!(wait, Duration::from_secs(11));
+    }
+
+    #[test]
     fn two_broken_releases_do_not_block_each_other_for_good() {
         let during_rollout = five_voters(&["eu-1", "ap-0"], "ap");
-        assert!(matches!(UpdateCheck::new("eu").judge(&during_rollout, true), Verdict::Wait(_)));
+        assert!(matches!(
+            UpdateCheck::new("eu", None).judge(&during_rollout, true),
+            Verdict::Wait(_)
+        ));
 
         let both_broken = five_voters(&["eu-1", "ap-0"], "");
-        assert_eq!(UpdateCheck::new("eu").judge(&both_broken, true), Verdict::MayStartWithoutLease);
+        assert_eq!(
+            UpdateCheck::new("eu", None).judge(&both_broken, true),
+            Verdict::MayStartWithoutLease
+        );
 
-        let mut evicted_meanwhile = UpdateCheck::new("eu");
+        let mut evicted_meanwhile = UpdateCheck::new("eu", None);
         evicted_meanwhile.judge(&five_voters(&["ap-0"], ""), false);
         assert!(matches!(evicted_meanwhile.judge(&both_broken, true), Verdict::Wait(_)));
     }

@@ -77,6 +77,9 @@ impl Check<'_> {
     }
 
     pub(super) fn backup_keys(&mut self) -> BackupKeys {
+        if !self.reads_files {
+            return BackupKeys::default();
+        }
         self.warn_if_readable_by_all(setting::BACKUP_KEY_FILE);
         let paths =
             self.settings.values(setting::BACKUP_KEY_FILE).iter().filter(|path| !path.is_empty());

@@ -16,7 +16,7 @@ impl Check<'_> {
     pub(super) fn brand(&mut self) -> Brand {
         Brand {
             name: self.text(setting::BRAND_NAME).filter(|name| !name.trim().is_empty()),
-            logo: self.if_set(setting::BRAND_LOGO, logo),
+            logo: if self.reads_files { self.if_set(setting::BRAND_LOGO, logo) } else { None },
             color: self.if_set(setting::BRAND_COLOR, color),
             help_url: self.if_set(setting::BRAND_HELP_URL, help_url),
         }

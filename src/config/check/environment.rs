@@ -31,6 +31,7 @@ impl Check<'_> {
             warnings: Vec::new(),
             invalid: BTreeSet::new(),
             has_started: true,
+            reads_files: true,
         }
     }
 

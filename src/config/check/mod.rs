@@ -45,19 +45,25 @@ impl Config {
     /// # Errors
     /// One line for each problem, with the setting and its source.
     pub fn check(settings: &Settings) -> Result<Config, ConfigError> {
+        let data = settings.values(setting::DATA).last();
+        let has_started = data.is_some_and(|data| folder::has_identity(Path::new(data)));
+        Config::check_with(Check { has_started, ..Check::of_variables(settings) })
+    }
+
+    /// Like [`Config::check`] for a replica that has started before, but on a machine that lacks its
+    /// files. The result has made-up keys, and so must not be used to serve.
+    pub fn check_without_files(settings: &Settings) -> Result<Config, ConfigError> {
+        Config::check_with(Check { reads_files: false, ..Check::of_variables(settings) })
+    }
+
+    fn check_with(mut check: Check<'_>) -> Result<Config, ConfigError> {
+        let settings = check.settings;
         // Settings that seem to be missing may be in the unreadable file.
         if settings.is_partial {
             return Err(ConfigError(settings.problems.clone()));
         }
-
-        let data = settings.values(setting::DATA).last();
-        let mut check = Check {
-            settings,
-            problems: settings.problems.clone(),
-            warnings: settings.warnings.clone(),
-            invalid: BTreeSet::new(),
-            has_started: data.is_some_and(|data| folder::has_identity(Path::new(data))),
-        };
+        check.problems.clone_from(&settings.problems);
+        check.warnings.clone_from(&settings.warnings);
 
         check.reject_file_contents();
         let mut config = check.config();
@@ -87,6 +93,8 @@ struct Check<'a> {
     /// The data folder has a replica, whose identity takes precedence over settings for the
     /// first start.
     has_started: bool,
+    /// If false, each file that a setting names counts as valid.
+    reads_files: bool,
 }
 
 impl Check<'_> {

@@ -87,6 +87,9 @@ impl Check<'_> {
 
     /// Reads a text file. `remedy` is appended to the error if the file is not text.
     fn secret_file(&mut self, name: Setting, path: &str, remedy: &str) -> Option<String> {
+        if !self.reads_files {
+            return Some("0".repeat(KEY_TEXT_BYTES_MIN));
+        }
         match muster_text::read(path.as_ref()) {
             Ok(text) => {
                 self.warn_if_readable_by_all(name);

@@ -195,6 +195,13 @@ kinds! {
         remedy: "If two replicas have swapped addresses, give one of them another peer port for a moment.",
         concern: Replica, command: "muster replica list", runbook: "Address change",
     }
+    /// The replica stays ready, because all names usually disappear together.
+    NameLost = "name_lost" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "The name of REPLICA is no longer in the DNS",
+        remedy: "Publish the name of its peer address again, before any replica restarts.",
+        concern: Replica, command: "muster replica list", runbook: "A name is lost",
+    }
     SecretsUndecryptable = "other_secrets_closed" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: FAILS_TASK,
         title: "Some secrets cannot be decrypted on REPLICA",

@@ -90,6 +90,7 @@ pub enum Check {
     Drill,
     Links,
     Log,
+    OwnName,
     PeerAddress,
     PublicAddress,
     Receivers,

@@ -26,6 +26,7 @@ use muster_state::secret::token_digest;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) use self::plan::invalid_values;
 use self::plan::{Plan, Planner, SetupError};
 use self::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
 

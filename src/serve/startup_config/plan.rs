@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
-use muster_config::{ConnectorFault, PachydermEnvironment};
+use muster_config::{Config, ConnectorFault, InvalidConnector, PachydermEnvironment};
+use muster_identity::connectors::ConnectorOptions;
 use muster_identity::validation::check_connector;
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_replica::CallError;
@@ -18,6 +19,7 @@ use super::retry::error_text;
 use super::write::changed_bindings;
 
 const NAME_CHARS_MAX: usize = 64;
+const SEE_LOG: &str = "; see the replica's log for details";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SetupError {
@@ -33,16 +35,70 @@ impl SetupError {
     }
 
     pub(super) fn invalid(what: &str, error: &dyn Display) -> SetupError {
-        SetupError {
-            summary: format!("{what} is invalid; see the replica's log for details"),
-            detail: error.to_string(),
-        }
+        SetupError { summary: format!("{what} is invalid{SEE_LOG}"), detail: error.to_string() }
+    }
+
+    fn with_detail(&self) -> String {
+        format!("{}: {}", self.summary.trim_end_matches(SEE_LOG), self.detail)
     }
 
     pub(super) fn invalid_entry(kind: &str, name: &str, error: &dyn Display) -> SetupError {
         let name = shorten::first_chars(name, NAME_CHARS_MAX);
         SetupError::invalid(&format!("the {kind} {name:?}"), error)
     }
+}
+
+/// The errors that would stop a rollout in any group, each with its details.
+pub(crate) fn invalid_values(
+    config: &Config,
+    trust_roots: &TrustRoots,
+    options: &ConnectorOptions,
+) -> Vec<String> {
+    // Whether these stop it depends on the stored connectors.
+    let is_misplaced = |connector: &Result<IdpConnector, InvalidConnector>| {
+        matches!(
+            connector,
+            Err(InvalidConnector { fault: ConnectorFault::MisplacedRestriction(_), .. })
+        )
+    };
+    let mut wanted = config.environment.clone();
+    if let Some(connectors) = &mut wanted.identity.connectors {
+        connectors.retain(|connector| !is_misplaced(connector));
+    }
+
+    let context = SetupContext { options, key: config.data_key.as_ref() };
+    let mut errors = invalid_variables(&wanted, trust_roots, &context);
+    errors.extend(invalid_bindings(&wanted.cluster_roles.unwrap_or_default()));
+    errors.iter().map(SetupError::with_detail).collect()
+}
+
+fn invalid_variables(
+    wanted: &PachydermEnvironment,
+    trust_roots: &TrustRoots,
+    context: &SetupContext<'_>,
+) -> Vec<SetupError> {
+    let mut errors = Vec::new();
+    for error in &wanted.errors {
+        errors.push(SetupError::invalid("a variable", error));
+    }
+    if let Some(code) = &wanted.license_key
+        && let Err(error) = trust_roots.verify_even_if_expired(code.expose())
+    {
+        errors.push(SetupError::invalid("LICENSE_KEY", &error));
+    }
+    errors.extend(IdentityPlan::new(&wanted.identity, context).errors);
+    errors
+}
+
+fn invalid_bindings(bindings: &[(String, Vec<String>)]) -> Vec<SetupError> {
+    let mut errors = Vec::new();
+    for (principal, roles) in bindings {
+        if let Err(rejection) = bindings::check_names_on_cluster(principal, roles) {
+            let error = error_text(CallError::Rejected(rejection));
+            errors.push(SetupError::invalid_entry("role binding of", principal, &error));
+        }
+    }
+    errors
 }
 
 pub(super) struct Plan {
@@ -78,31 +134,15 @@ impl Planner<'_> {
     }
 
     fn invalid_parts(&self) -> Vec<SetupError> {
-        let mut errors = Vec::new();
-        for error in &self.wanted.errors {
-            errors.push(SetupError::invalid("a variable", error));
-        }
-        if let Some(code) = &self.wanted.license_key
-            && let Err(error) = self.trust_roots.verify_even_if_expired(code.expose())
-        {
-            errors.push(SetupError::invalid("LICENSE_KEY", &error));
-        }
-
         let context =
             SetupContext { options: &self.server.connectors, key: self.server.data_key() };
-        errors.extend(IdentityPlan::new(&self.wanted.identity, &context).errors);
+        let mut errors = invalid_variables(self.wanted, self.trust_roots, &context);
         for connector in self.wanted.identity.connectors.iter().flatten().flatten() {
             errors.extend(mistyped_key(connector, self.state.identity(), &context));
             errors.extend(self.premature_totp(connector, &context));
         }
-
         if let Some(configured) = &self.wanted.cluster_roles {
-            for (principal, roles) in changed_bindings(self.state, configured) {
-                if let Err(rejection) = bindings::check_names_on_cluster(&principal, &roles) {
-                    let error = error_text(CallError::Rejected(rejection));
-                    errors.push(SetupError::invalid_entry("role binding of", &principal, &error));
-                }
-            }
+            errors.extend(invalid_bindings(&changed_bindings(self.state, configured)));
         }
         errors
     }

@@ -178,9 +178,10 @@ persistence:
 upgrade:
   deferFinalization: false
   check: true
+  guard: false
   timeout: null
   partition: 0
-  minReadySeconds: 10
+  minReadySeconds: 0
 podDisruptionBudget:
   enabled: true
 networkPolicy:

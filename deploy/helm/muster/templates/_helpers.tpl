@@ -230,9 +230,13 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
-{{/* The spec of a pod that runs one command against the group. Takes a list: the context, further variables and the arguments. */}}
+{{/*
+The spec of a pod that runs one command against the group. Takes a list: the context, further variables, the values to
+check (their `env` and their `secret`, or nothing), and the arguments.
+*/}}
 {{- define "muster.commandPod" -}}
 {{- $variables := index . 1 -}}
+{{- $newValues := index . 2 -}}
 {{- $arguments := last . -}}
 {{- with first . -}}
 restartPolicy: Never
@@ -254,11 +258,17 @@ containers:
       {{- if .Values.tls.enabled }}
       - {name: MUSTER_SERVER_CERT, value: /etc/muster/tls/tls.crt}
       {{- end }}
+      {{- with $newValues.env }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
     resources:
       requests: {cpu: 10m, memory: 32Mi}
       limits: {cpu: 500m, memory: 128Mi}
     volumeMounts:
       - {name: token, mountPath: /etc/muster/token, readOnly: true}
+      {{- if $newValues }}
+      - {name: trust, mountPath: /etc/muster/trust, readOnly: true}
+      {{- end }}
       {{- if .Values.tls.enabled }}
       - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
       {{- end }}
@@ -270,6 +280,10 @@ volumes:
       items: [{key: root-token, path: root-token}]
       defaultMode: 288 # 0440
       optional: true
+  {{- with $newValues }}
+  - name: trust
+    secret: {secretName: {{ quote .secret }}, defaultMode: 288, optional: true}
+  {{- end }}
   {{- if .Values.tls.enabled }}
   - name: tls
     secret:

@@ -1,11 +1,6 @@
-{{/*
-Identifies the pod template, so that the restart lease can last exactly as long as a rollout. It is empty unless the
-group has several regions.
-*/}}
+{{/* Identifies the pod template, so that the check before an upgrade knows which pods it restarts. */}}
 {{- define "muster.podRevision" -}}
-{{- if include "muster.hasSeveralRegions" . -}}
 {{ include "muster.podTemplate" (list . "") | sha256sum | trunc 16 }}
-{{- end -}}
 {{- end -}}
 
 {{/* The pod template of the StatefulSet. Takes a list: the context and the revision. */}}

@@ -4,10 +4,15 @@
 {{- range until (int .Values.replicas) }}
 {{- $pod := printf "%s-%d" (include "muster.name" $) . }}
 {{- $host := printf "%s.%s" $pod $.Values.group.peerDomain }}
-{{- $annotations := dict "external-dns.alpha.kubernetes.io/hostname" $host }}
+{{- $annotations := dict }}
 {{- range $key, $template := $service.annotations }}
   {{- $_ := set $annotations $key (tpl $template (merge (dict "pod" $pod "host" $host) $)) }}
 {{- end }}
+{{- /* ExternalDNS reads the second key from release 0.22, and the first one before. A value for either is used for both. */}}
+{{- $keys := list "external-dns.alpha.kubernetes.io/hostname" "external-dns.kubernetes.io/hostname" }}
+{{- $published := $host }}
+{{- range $keys }}{{ if hasKey $annotations . }}{{ $published = get $annotations . }}{{ end }}{{ end }}
+{{- range $keys }}{{ if not (hasKey $annotations .) }}{{ $_ := set $annotations . $published }}{{ end }}{{ end }}
 ---
 apiVersion: v1
 kind: Service

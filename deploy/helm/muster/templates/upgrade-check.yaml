@@ -3,12 +3,13 @@
 {{- $name := include "muster.name" . -}}
 {{- $arguments := list "upgrade" "prepare" "--statefulset" $name "--replicas" (toString .Values.replicas) -}}
 {{- /* Variables instead of flags, because the image may have an earlier release. */ -}}
-{{- $variables := dict -}}
-{{- with include "muster.podRevision" . -}}
-  {{- $variables = dict "MUSTER_POD_REVISION" . "MUSTER_UPGRADE_PARTITION" $.Values.upgrade.partition -}}
-{{- end -}}
-{{- /* After a failure, the Job is kept for its log. */ -}}
-{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+{{- $variables := dict "MUSTER_POD_REVISION" (include "muster.podRevision" .) "MUSTER_UPGRADE_CHECK_VALUES" true -}}
+{{- $_ := set $variables "MUSTER_UPGRADE_PARTITION" .Values.upgrade.partition -}}
+{{- $_ := set $variables "MUSTER_UPGRADE_MIN_READY_SECONDS" .Values.upgrade.minReadySeconds -}}
+{{- $_ := set $variables "MUSTER_UPGRADE_HAS_GUARD" .Values.upgrade.guard -}}
+{{- $newValues := dict "env" (include "muster.checkedEnvironment" . | fromYamlArray) "secret" (printf "%s-upgrade-check" $name) -}}
+{{- /* After a failure, the Job is kept for its log. helm.sh/hook-output-log-policy would crash Flux's helm-controller 1.6. */ -}}
+{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" -}}
 {{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 apiVersion: batch/v1
 kind: Job
@@ -17,11 +18,11 @@ metadata:
 spec:
   backoffLimit: 0
   # Argo CD would wait for ever for a pod that cannot start. The check itself may use its time limit twice.
-  activeDeadlineSeconds: {{ add 600 (mul 2 (include "muster.seconds" .Values.upgrade.timeout)) }}
+  activeDeadlineSeconds: {{ add 600 .Values.upgrade.minReadySeconds (mul 2 (include "muster.seconds" .Values.upgrade.timeout)) }}
   template:
     metadata:
       {{- $labels := set (include "muster.readyLabels" . | fromYaml) "app.kubernetes.io/component" "upgrade-check" }}
       {{- include "muster.labelsAndAnnotations" (list . (merge $labels .Values.hooks.podLabels) .Values.hooks.podAnnotations) | nindent 6 }}
     spec:
-      {{- include "muster.commandPod" (list . $variables (concat $arguments (list "--timeout" .Values.upgrade.timeout))) | nindent 6 }}
+      {{- include "muster.commandPod" (list . $variables $newValues (concat $arguments (list "--timeout" .Values.upgrade.timeout))) | nindent 6 }}
 {{- end }}

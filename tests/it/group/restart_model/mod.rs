@@ -6,8 +6,9 @@
 //! 3. Its correction is accepted, unless that would cost the quorum.
 //! 4. An upgrade that restarts no pod makes no check time out.
 //! 5. The lease ends soon after its rollout, also after a correction that could not take it.
+//! 6. With the chart's defaults, a rollout stops no ready pod while it waits for another one.
 //!
-//! `MUSTER_TEST_SEEDS=10000` runs more seeds.
+//! Each seed runs with the controllers of Kubernetes before and from 1.37. `MUSTER_TEST_SEEDS=10000` runs more seeds.
 
 mod pod;
 mod scenario;
@@ -15,13 +16,13 @@ mod world;
 
 use muster_hooks::{Mutant, activate_mutant};
 
-use self::scenario::Scenario;
+use self::scenario::{Controller, Scenario};
 use self::world::{Violation, World};
 
 const SEEDS: u64 = 300;
 
-fn play(seed: u64) -> Result<(), Violation> {
-    World::new(Scenario::of(seed)).run()
+fn play(seed: u64, controller: Controller) -> Result<(), Violation> {
+    World::new(Scenario::of(seed, controller)).run()
 }
 
 #[test]
@@ -29,10 +30,11 @@ fn taking_turns_never_makes_things_worse() {
     #[expect(clippy::disallowed_methods, reason = "a setting of the test")]
     let seeds = std::env::var("MUSTER_TEST_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
     std::thread::scope(|scope| {
-        for half in 0..2 {
+        for controller in [Controller::HighestFirst, Controller::UnavailableFirst] {
             scope.spawn(move || {
-                for seed in (half..seeds).step_by(2) {
-                    assert_eq!(play(seed), Ok(()), "seed {seed}: {:?}", Scenario::of(seed));
+                for seed in 0..seeds {
+                    let scenario = Scenario::of(seed, controller);
+                    assert_eq!(play(seed, controller), Ok(()), "{scenario:?}");
                 }
             });
         }
@@ -50,7 +52,8 @@ fn the_model_detects_each_faulty_rule() {
     assert_eq!(expected.map(|(mutant, _)| mutant), Mutant::RESTARTS);
     for (mutant, violation) in expected {
         activate_mutant(Some(mutant));
-        let is_detected = (0..1000).any(|seed| play(seed) == Err(violation));
+        let is_detected =
+            (0..1000).any(|seed| play(seed, Controller::HighestFirst) == Err(violation));
         activate_mutant(None);
         assert!(is_detected, "{mutant:?}");
     }

@@ -63,6 +63,7 @@ impl Pod {
             unready: !self.is_ready(now),
             uptime_ms: Some((now - self.starts_at) * 1000),
             ready_ms: Some(if self.is_ready(now) { (now - self.votes_at) * 1000 } else { 0 }),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             pod_revision: format!("{:?}", self.revision),
             stop_deadline: self.deadline().and_then(|at| LogTime::from_seconds(at).to_proto()),
             ..ReplicaStatus::default()

@@ -18,9 +18,19 @@ pub(super) enum Breakage {
     VotesButIsUnready,
 }
 
+/// How Kubernetes chooses the pods that it updates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Controller {
+    /// Up to 1.36: the highest outdated pod, once all above it are available.
+    HighestFirst,
+    /// From 1.37: all outdated pods that are unavailable; otherwise the highest one, once all are available.
+    UnavailableFirst,
+}
+
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) seed: u64,
+    pub(super) controller: Controller,
     /// The number of voters in each release.
     pub(super) layout: &'static [usize],
     /// It is synced to all releases at about the same time.
@@ -42,7 +52,7 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    pub(super) fn of(seed: u64) -> Scenario {
+    pub(super) fn of(seed: u64, controller: Controller) -> Scenario {
         let rng = &mut StdRng::seed_from_u64(seed);
         let layouts: [&[usize]; 6] =
             [&[3], &[1, 1, 1], &[2, 2, 1], &[2, 2, 1], &[2, 2, 1], &[3, 3, 3]];
@@ -61,6 +71,7 @@ impl Scenario {
 
         Scenario {
             seed,
+            controller,
             layout,
             update: *[Revision::Old, Revision::New, Revision::Wrong, Revision::Wrong]
                 .choose(rng)

@@ -1,5 +1,7 @@
 //! Helm, the `StatefulSet` controllers and the replicas, in steps of simulated time.
 
+use std::time::Duration;
+
 use muster_api::Turns;
 use muster_cli::{UpdateCheck, Verdict};
 use muster_log::RestartLease;
@@ -10,7 +12,7 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::pod::{LEADER, Pod, Stop};
-use super::scenario::{Breakage, Revision, Scenario};
+use super::scenario::{Breakage, Controller, Revision, Scenario};
 
 /// All pods have run since second 0.
 const START: u64 = 100_000;
@@ -34,6 +36,7 @@ pub(super) enum Violation {
     IdleUpgradeTimedOut,
     LeaseOutlastsRollout,
     NeverFinished,
+    PodsStoppedTogether,
 }
 
 struct Release {
@@ -112,7 +115,7 @@ impl World {
             self.evict();
             for release in self.shuffled(self.releases.len()) {
                 self.sync(release)?;
-                self.roll_out(release);
+                self.roll_out(release)?;
             }
             for pod in self.shuffled(self.pods.len()) {
                 self.continue_stop(pod)?;
@@ -248,23 +251,36 @@ impl World {
         }
     }
 
-    /// The controller updates the highest outdated pod once all above it are available.
-    fn roll_out(&mut self, release: usize) {
-        let template = self.releases[release].template;
+    fn roll_out(&mut self, release: usize) -> Result<(), Violation> {
+        let deleted = self.pods_to_update(release);
+        let ready = deleted.iter().filter(|index| self.pods[**index].is_ready(self.now));
+        if ready.count() > 1 && self.scenario.min_ready_time == 0 {
+            return Err(Violation::PodsStoppedTogether);
+        }
+        for index in deleted {
+            self.delete(index);
+        }
+        Ok(())
+    }
+
+    fn pods_to_update(&self, release: usize) -> Vec<usize> {
+        let is_outdated = |pod: &Pod| pod.revision != self.releases[release].template;
         let is_available = |pod: &Pod| {
             pod.is_ready(self.now)
                 && pod.stop.is_none()
                 && self.now >= pod.votes_at + self.scenario.min_ready_time
         };
-        let next = self
-            .pods_of(release)
-            .rev()
-            .find(|(_, pod)| pod.revision != template || !is_available(pod));
-        if let Some((index, pod)) = next
-            && pod.revision != template
+        let mut pods: Vec<(usize, &Pod)> = self.pods_of(release).rev().collect();
+
+        if self.scenario.controller == Controller::UnavailableFirst
+            && pods.iter().any(|(_, pod)| !is_available(pod))
         {
-            self.delete(index);
+            pods.retain(|(_, pod)| !is_available(pod));
+        } else {
+            pods.retain(|(_, pod)| is_outdated(pod) || !is_available(pod));
+            pods.truncate(1);
         }
+        pods.into_iter().filter(|(_, pod)| is_outdated(pod)).map(|(index, _)| index).collect()
     }
 
     fn continue_stop(&mut self, index: usize) -> Result<(), Violation> {
@@ -325,7 +341,10 @@ impl World {
                 if self.now >= until && self.releases[release].synced != Some(self.wanted()) =>
             {
                 Sync::Checking(Check {
-                    rule: UpdateCheck::new(self.releases[release].name),
+                    rule: UpdateCheck::new(
+                        self.releases[release].name,
+                        Some(format!("{:?}", self.wanted())),
+                    ),
                     revision: self.wanted(),
                     deadline: self.now + CHECK_TIMEOUT,
                     next_look: self.now,
@@ -371,6 +390,7 @@ impl World {
         let is_time_over = self.now >= check.deadline;
         let may_start = match check.rule.judge(&group, is_time_over) {
             Verdict::Wait(_) => false,
+            Verdict::RestartsNoPod(_) => true,
             Verdict::MayStart => self.take_lease(release, check.revision, &group),
             Verdict::MayStartWithoutLease => {
                 self.take_lease(release, check.revision, &group);
@@ -379,7 +399,10 @@ impl World {
         };
 
         if may_start {
-            return Ok(passed);
+            let min_ready = Duration::from_secs(self.scenario.min_ready_time);
+            let wait = check.rule.time_until_available(&group, min_ready).as_secs();
+            let until = self.now + wait + self.scenario.hook_time;
+            return Ok(Sync::RunningHooks { revision: check.revision, until });
         }
         if !is_time_over {
             return Ok(Sync::Checking(check));

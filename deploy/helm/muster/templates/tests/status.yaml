@@ -7,4 +7,4 @@ metadata:
   {{- $hook := merge (dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation") .Values.hooks.podAnnotations }}
   {{- include "muster.metadata" (list . (printf "%s-test" (include "muster.name" .)) $labels $hook) | nindent 2 }}
 spec:
-  {{- include "muster.commandPod" (list . dict (list "status" "--wait" "4m" "--voters" (toString $voters))) | nindent 2 }}
+  {{- include "muster.commandPod" (list . dict dict (list "status" "--wait" "4m" "--voters" (toString $voters))) | nindent 2 }}

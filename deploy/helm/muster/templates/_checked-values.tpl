@@ -1,0 +1,54 @@
+{{/*
+The new values of the replicas, for the check before an upgrade. It gets none from your own Secrets and ConfigMaps,
+because the same upgrade may be about to create or correct those.
+*/}}
+
+{{/* The new content of the chart's own Secrets and ConfigMaps that the check needs, by key, as YAML. */}}
+{{- define "muster.checkedData" -}}
+{{- $data := dict -}}
+{{- if include "muster.hasLicense" . -}}
+  {{- $data = include "muster.identityConfig" . | fromYaml -}}
+  {{- range $keys := include "muster.pachydermSecrets" . | fromYaml -}}
+    {{- $data = merge $data (omit $keys "root-token" "enterprise-secret" "pachd-oauth-client-secret") -}}
+  {{- end -}}
+{{- end -}}
+{{- range $index, $key := .Values.license.publicKeys -}}
+  {{- $_ := set $data (printf "authority-%d.pub" $index) $key -}}
+{{- end -}}
+{{- $_ := set $data "issuer-ca.crt" .Values.identity.caCertificates -}}
+{{- range $key, $value := $data }}{{ if $value }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}{{ end }}
+{{- end -}}
+
+{{/* The environment of a replica, without what would change how the check connects to the group. */}}
+{{- define "muster.checkedEnvironment" -}}
+{{- $secret := printf "%s-upgrade-check" (include "muster.name" .) -}}
+{{- $data := include "muster.checkedData" . | fromYaml -}}
+{{- $skipped := include "muster.standardVariables" . | fromYaml | keys -}}
+{{- $skipped = concat $skipped (list "MUSTER_SERVER_CERT" "MUSTER_POD_REVISION" "OWN_POD_NAMESPACE" "ENTERPRISE_SECRET") -}}
+{{- $ownKeys := dict -}}
+{{- range include "muster.pachydermVariables" . | fromYamlArray }}{{ $_ := set $ownKeys .variable .key }}{{ end -}}
+{{- range .Values.extraEnv }}{{ $_ := unset $ownKeys .name }}{{ end -}}
+{{- if not (hasKey $data (get $ownKeys "LICENSE_KEY")) }}{{ $skipped = append $skipped "LICENSE_KEY" }}{{ end -}}
+
+{{- range include "muster.environment" . | fromYamlArray }}
+{{- if or (has .name $skipped) (hasSuffix "_proxy" (lower .name)) }}{{ continue }}{{ end }}
+{{- $source := .valueFrom | default dict }}
+{{- $reference := $source.secretKeyRef | default $source.configMapKeyRef }}
+{{- if not $reference }}
+- {{ toJson . }}
+{{- else if hasKey $data (get $ownKeys .name) }}
+- {name: {{ .name }}, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: {{ get $ownKeys .name }}, optional: true}}}
+{{- else if hasPrefix "MUSTER_" .name }}
+{{- /* Other settings may require this one. */}}
+{{- $_ := set $reference "optional" true }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- /* The replica requires this together with LICENSE_KEY, but accepts any value. */}}
+{{- if hasKey $data (get $ownKeys "LICENSE_KEY") }}
+- name: ENTERPRISE_SECRET
+  valueFrom: {secretKeyRef: {name: {{ $secret }}, key: enterprise-license-key, optional: true}}
+{{- end }}
+{{- end -}}
