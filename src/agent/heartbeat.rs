@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
-use muster_base::net::rate_limits::TOO_MANY_WRONG_SECRETS;
 use muster_base::secrets::entropy;
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::HeartbeatRequest;
@@ -23,10 +22,6 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// The average delay after a failed heartbeat.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
-
-/// The server accepts one wrong secret every 30 seconds. After a restore, the agent's retries must not use
-/// all of them up, or the heartbeat with which the cluster enrolls again would be refused too.
-const DELAY_AFTER_WRONG_SECRETS: Duration = Duration::from_secs(90);
 
 /// The interval if neither the operator nor the license server sets one. Pachyderm uses the same.
 const INTERVAL_DEFAULT: Duration = Duration::from_hours(1);
@@ -105,11 +100,6 @@ pub(super) async fn send_heartbeats(
                 Some(pause.max(interval / 2))
             }
             Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
-            Ok(HeartbeatOutcome::Failed(status))
-                if status.message().starts_with(TOO_MANY_WRONG_SECRETS) =>
-            {
-                Some(DELAY_AFTER_WRONG_SECRETS)
-            }
             // `Err` means that the response could not be saved.
             Ok(HeartbeatOutcome::Failed(_)) | Err(_) => {
                 Some(retry_delay(interval, random_fraction()))

@@ -5,13 +5,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
+use muster_actors::context::ServerContext;
 use muster_actors::heartbeat;
-use muster_base::net::rate_limits::AttemptOutcome;
+use muster_base::net::rate_limits::{AttemptOutcome, HeartbeatAttempt};
 use muster_log::{Beat, RejectionKind};
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::{HeartbeatRequest, HeartbeatResponse};
-use muster_replica::CallError;
 use muster_replica::heartbeats::HeartbeatAck;
+use muster_replica::{Call, CallError};
+use muster_state::fleet::Cluster;
 use muster_state::license::effective_expiry;
 use muster_state::secret::cluster_secret_digest;
 use muster_types::heartbeat_metadata;
@@ -28,7 +30,7 @@ pub(super) fn start(
 ) -> Result<impl Future<Output = Result<Response<HeartbeatResponse>, Status>>, Status> {
     let server = admission.server;
     let (permit, call) = admission.admit(&request)?;
-    let attempt = server.limits.check_heartbeat(call.origin.client(), &request.get_ref().id);
+    let attempt = start_attempt(server, &call, &request.get_ref().id);
     let attempt = attempt.inspect_err(|_| {
         metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
     })?;
@@ -63,6 +65,30 @@ pub(super) fn start(
         }
         Ok(response)
     })
+}
+
+/// Checks the rate limits for wrong secrets of the cluster `id`.
+///
+/// After a restore, an agent keeps sending a secret that the group has lost, which uses up these limits.
+/// That must not block the repair, so each new secret of the cluster starts with unused limits.
+pub(super) fn start_attempt(
+    server: &ServerContext,
+    call: &Call,
+    id: &str,
+) -> Result<HeartbeatAttempt, Status> {
+    let secrets = server.reader.with_local(|state| {
+        if !state.quarantine().is_active() {
+            return None;
+        }
+        state.fleet().get(id).map(Cluster::secret_digests)
+    });
+    let client = call.origin.client();
+    match secrets {
+        None => server.limits.check_heartbeat(client, id),
+        Some(secrets) => server
+            .limits
+            .check_heartbeat(client, &format!("{id}/{}", hex::encode(secrets.concat()))),
+    }
 }
 
 /// The heartbeat for the log, without a report.

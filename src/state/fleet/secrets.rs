@@ -70,6 +70,12 @@ impl Cluster {
             })
     }
 
+    /// Changes when pachd or the agent gets a new secret.
+    pub fn secret_digests(&self) -> [Digest; 2] {
+        let agent = self.other_secrets.as_deref().and_then(|other| other.agent);
+        [self.secret, agent.unwrap_or(NO_SECRET)]
+    }
+
     /// Whether this was the secret of the cluster, which has not used a newer one.
     pub(crate) fn had_secret(&self, secret: &Digest) -> bool {
         self.other_secrets.as_deref().is_some_and(|other| {

@@ -28,6 +28,7 @@ use super::enrollment::{client_secret_sealed, secret_digest};
 use crate::caller::RequestTimeout;
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
+use crate::services::heartbeat::start_attempt;
 
 /// Envoy ends a request after 15 seconds, unless its route says otherwise.
 const WAIT_MAX: Duration = Duration::from_secs(12);
@@ -66,7 +67,7 @@ impl agent_server::Agent for AgentService {
         let idle = if has_quorum { self.as_idle_call(request.get_ref()) } else { None };
         let SyncRequest { id, secret, .. } = request.get_ref();
         let current_state = if idle.is_some() {
-            let attempt = self.server.limits.check_heartbeat(call.origin.client(), id)?;
+            let attempt = start_attempt(self.server, &call, id)?;
             attempt.finish(AttemptOutcome::Accepted);
             None
         } else {
@@ -177,7 +178,7 @@ impl AgentService {
     /// The current state, if ID and secret are valid. Failures count towards the same rate limit as
     /// heartbeats with a wrong secret.
     async fn authenticate(&self, call: &Call, id: &str, secret: &str) -> Result<State, Status> {
-        let attempt = self.server.limits.check_heartbeat(call.origin.client(), id)?;
+        let attempt = start_attempt(self.server, call, id)?;
 
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);

@@ -28,9 +28,6 @@ pub use rules::Limit;
 pub use rules::RateRules;
 use tonic::Status;
 
-/// The start of the message for a heartbeat that is refused because of earlier wrong secrets.
-pub const TOO_MANY_WRONG_SECRETS: &str = "too many heartbeats failed";
-
 /// The retry delay for an address with too many unfinished logins, some of which expire meanwhile.
 const UNFINISHED_WAIT: Duration = Duration::from_secs(10);
 
@@ -460,7 +457,7 @@ impl Limit {
     fn message(self) -> &'static str {
         match self {
             Limit::HeartbeatSecret | Limit::HeartbeatId | Limit::HeartbeatAddress => {
-                TOO_MANY_WRONG_SECRETS
+                "too many heartbeats failed"
             }
             Limit::Token => "too many requests with an unknown token",
             Limit::FailedLogin => "too many failed logins",
