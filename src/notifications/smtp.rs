@@ -19,7 +19,7 @@ use lettre::transport::smtp::extension::ClientId;
 use muster_base::net::client_tls::ClientTlsOptions;
 use muster_base::net::http_client::HttpError;
 use muster_base::net::outbound;
-use muster_base::net::outbound::{DnsCache, certificate_error};
+use muster_base::net::outbound::{OutboundResolver, certificate_error};
 use reqwest::Url;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -52,7 +52,7 @@ pub(super) enum Recipients {
 #[derive(Clone, Debug)]
 pub(super) struct SmtpClient {
     tls: Arc<ClientConfig>,
-    dns: DnsCache,
+    dns: OutboundResolver,
 }
 
 /// Whether the URL is `smtp://HOST[:PORT]` or `smtps://HOST[:PORT]`.
@@ -74,7 +74,7 @@ fn port(url: &Url) -> u16 {
 
 impl SmtpClient {
     pub(super) fn new(tls: &ClientTlsOptions) -> Result<SmtpClient, String> {
-        Ok(SmtpClient { tls: Arc::new(tls.client_config()?), dns: DnsCache::default() })
+        Ok(SmtpClient { tls: Arc::new(tls.client_config()?), dns: OutboundResolver::default() })
     }
 
     /// Sends one e-mail in a session of its own. The commands can take minutes, so `is_still_leader`

@@ -16,8 +16,7 @@ pub const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for peers, which must connect within an election timeout.
 const NEXT_PEER_ADDRESS_AFTER: Duration = Duration::from_millis(100);
-/// Delay after which the addresses of the previous lookup are used.
-const CACHE_AFTER: Duration = Duration::from_millis(100);
+const PATIENCE_FOR_PEERS: Duration = Duration::from_millis(100);
 const NAMES_MAX: usize = 1024;
 
 /// Connects to the first of `addresses` that responds. The next one is tried when the previous one
@@ -48,19 +47,31 @@ pub async fn connect(
 }
 
 /// Resolves names and caches the last addresses, so that a slow or failing DNS server does not
-/// delay connections to known peers. A cheap clone.
-#[derive(Clone, Default)]
+/// delay connections to known hosts. A cheap clone.
+#[derive(Clone, Debug)]
 pub struct CachingResolver {
     names: Arc<Mutex<BTreeMap<String, CachedName>>>,
+    /// After this time, the addresses of the previous lookup are used.
+    patience: Duration,
 }
 
-#[derive(Default)]
+impl Default for CachingResolver {
+    fn default() -> CachingResolver {
+        CachingResolver::with_patience(PATIENCE_FOR_PEERS)
+    }
+}
+
+#[derive(Debug, Default)]
 struct CachedName {
     addresses: Vec<SocketAddr>,
     is_pending: bool,
 }
 
 impl CachingResolver {
+    pub fn with_patience(patience: Duration) -> CachingResolver {
+        CachingResolver { names: Arc::default(), patience }
+    }
+
     /// Resolves `place` (`host:port`) for one connection.
     pub async fn resolve<'a>(&'a self, place: &'a str) -> io::Result<ResolvedAddress<'a>> {
         Ok(ResolvedAddress {
@@ -71,7 +82,7 @@ impl CachingResolver {
     }
 
     /// The addresses of `place`; the last reachable one is the first.
-    async fn addresses(&self, place: &str) -> io::Result<Vec<SocketAddr>> {
+    pub async fn addresses(&self, place: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = place.parse() {
             return Ok(vec![address]);
         }
@@ -86,7 +97,7 @@ impl CachingResolver {
             let found = lookup_host(&wanted).await.map(Iterator::collect);
             resolver.finish_lookup(&wanted, found)
         });
-        let limit = if known.is_empty() { LOOKUP_TIMEOUT } else { CACHE_AFTER };
+        let limit = if known.is_empty() { LOOKUP_TIMEOUT } else { self.patience };
         match tokio::time::timeout(limit, lookup).await {
             Ok(Ok(Ok(found))) => Ok(found),
             _ if !known.is_empty() => Ok(known),
@@ -114,7 +125,8 @@ impl CachingResolver {
         (known.addresses.clone(), was_pending)
     }
 
-    fn finish_lookup(
+    /// Stores the result of a lookup, unless it has failed.
+    pub fn finish_lookup(
         &self,
         place: &str,
         found: io::Result<Vec<SocketAddr>>,

@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_system::tcp;
-use parking_lot::{Mutex, MutexGuard};
+use muster_system::tcp::{self, CachingResolver};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
 
@@ -38,48 +38,30 @@ pub(crate) fn is_allowed_address(address: IpAddr) -> bool {
     }
 }
 
-/// The allowed addresses of a host.
-async fn resolve_allowed(host: &str) -> io::Result<Vec<IpAddr>> {
-    let found = tokio::net::lookup_host((host, 0)).await?;
-    let found: Vec<IpAddr> =
-        found.map(|address| address.ip()).filter(|address| is_allowed_address(*address)).collect();
-    if found.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, BLOCKED));
+/// Resolves hosts to their allowed addresses. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct OutboundResolver(CachingResolver);
+
+impl Default for OutboundResolver {
+    fn default() -> OutboundResolver {
+        OutboundResolver(CachingResolver::with_patience(LOOKUP_TIMEOUT))
     }
-    Ok(found)
 }
 
-/// Cache of the last successful DNS lookup of each host, for slow or unavailable name servers.
-/// Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct DnsCache(Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>);
-
-impl DnsCache {
-    /// The allowed addresses of a host.
-    ///
-    /// # Errors
-    /// Fails when the lookup fails and there is no earlier result.
+impl OutboundResolver {
+    /// Fails if the lookup fails and there is no earlier result, or if no address is allowed.
     pub async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        let known = self.lock().get(host).cloned();
-        // The lookup continues after the timeout, so that its result is cached for the next caller.
-        let addresses = self.clone();
-        let name = host.to_owned();
-        let lookup = tokio::spawn(async move {
-            let found = resolve_allowed(&name).await;
-            if let Ok(found) = &found {
-                addresses.lock().insert(name, found.clone());
+        let mut found = match host.parse() {
+            Ok(address) => vec![address],
+            Err(_) => {
+                self.0.addresses(&format!("{host}:0")).await?.iter().map(SocketAddr::ip).collect()
             }
-            found
-        });
-        let Some(known) = known else { return lookup.await.map_err(io::Error::other)? };
-        match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
-            Ok(Ok(Ok(found))) => Ok(found),
-            Ok(Ok(Err(_)) | Err(_)) | Err(_) => Ok(known),
+        };
+        found.retain(|address| is_allowed_address(*address));
+        if found.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, BLOCKED));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
-        self.0.lock()
+        Ok(found)
     }
 }
 
@@ -116,7 +98,7 @@ pub fn certificate_error(error: &(dyn Error + 'static)) -> Option<String> {
 /// DNS resolver of the HTTP client. It is called for host names only, not for IP addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HttpResolver {
-    cache: DnsCache,
+    names: OutboundResolver,
     /// Ports of the hosts of requests. Not set for proxies.
     ports: Arc<Mutex<BTreeMap<String, u16>>>,
 }
@@ -131,7 +113,7 @@ impl HttpResolver {
     /// The addresses of a host, the first reachable one first: the HTTP client tries them one after
     /// the other, and would wait for the timeout of an unreachable one.
     async fn resolve_reachable_first(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        let mut found = self.cache.resolve(host).await?;
+        let mut found = self.names.resolve(host).await?;
         let port = {
             let ports = self.ports.lock();
             ports.get(&host.to_ascii_lowercase()).copied()
@@ -169,11 +151,11 @@ mod tests {
     #[tokio::test]
     async fn link_local_and_metadata_addresses_are_blocked() {
         for host in ["169.254.169.254", "::ffff:169.254.169.254", "fe80::1", "fd00:ec2::254"] {
-            let error = resolve_allowed(host).await.unwrap_err();
+            let error = OutboundResolver::default().resolve(host).await.unwrap_err();
             assert!(error.to_string().contains("link-local"), "{host}: {error}");
         }
         for host in ["127.0.0.1", "10.0.0.1", "::1"] {
-            assert_eq!(resolve_allowed(host).await.unwrap().len(), 1, "{host}");
+            assert_eq!(OutboundResolver::default().resolve(host).await.unwrap().len(), 1, "{host}");
         }
     }
 
@@ -209,8 +191,8 @@ mod tests {
 
         let resolver = HttpResolver::default();
         resolver.set_port("Directory..example", good.port());
-        let both = vec![silent, good.ip()];
-        resolver.cache.lock().insert("directory..example".to_owned(), both);
+        let both = vec![(silent, 0).into(), (good.ip(), 0).into()];
+        resolver.names.0.finish_lookup("directory..example:0", Ok(both)).unwrap();
         let sorted = resolver.resolve_reachable_first("directory..example").await.unwrap();
         assert_eq!(sorted, [good.ip(), silent], "cached addresses are used when a lookup fails");
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use muster_base::net::outbound::DnsCache;
+use muster_base::net::outbound::OutboundResolver;
 use muster_log::DirectoryServer;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ pub(super) struct Server {
     /// Host name or IP address; IPv6 addresses without brackets.
     pub(super) host: String,
     pub(super) port: u16,
-    addresses: DnsCache,
+    addresses: OutboundResolver,
     /// The address that is tried first.
     working: Mutex<Option<IpAddr>>,
 }
@@ -168,7 +168,7 @@ impl Server {
         Ok(Server {
             host: host.trim_start_matches('[').trim_end_matches(']').to_owned(),
             port: url.as_ref().and_then(Url::port).unwrap_or(default_port),
-            addresses: DnsCache::default(),
+            addresses: OutboundResolver::default(),
             working: Mutex::default(),
         })
     }
