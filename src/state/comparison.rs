@@ -1,4 +1,10 @@
-//! The log entry at which replicas compare their states.
+//! Lets the replicas notice that their states differ.
+//!
+//! Say that a bug has made replica `b` skip a write. The leader regularly appends [`CompareStates`], here
+//! as entry 500. Each replica hashes its state as of exactly that entry, and `b` gets another digest.
+//!
+//! Hashing a large state would delay entry 501. So the command only keeps a copy, which is cheap because
+//! the tables share their rows, and the replica hashes that copy in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +40,7 @@ impl ReplicatedCommand for CompareStates {
 }
 
 impl State {
-    /// The state as of a recent [`CompareStates`]. Hashing it there would delay all later entries.
+    /// The state as of a recent [`CompareStates`].
     pub fn to_compare(&self) -> Option<Arc<State>> {
         self.to_compare.clone()
     }

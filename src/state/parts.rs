@@ -1,14 +1,13 @@
 //! Lends each group of rules the parts of the state that it needs.
 
 use crate::State;
-use crate::directory::{DirectoryHandler, DirectoryView};
+use crate::directory::{AccountHandler, DirectoryView};
 use crate::identity::Accounts;
 use crate::incidents::IncidentHandler;
 use crate::management::{AgentHandler, Agents};
 use crate::monitoring::{Evaluator, Monitor};
 use crate::notifications::DeliveryHandler;
 use crate::people::{People, PeopleHandler};
-use crate::provider::LoginHandler;
 
 impl State {
     pub(crate) fn incident_handler(&mut self) -> IncidentHandler<'_> {
@@ -109,20 +108,8 @@ impl State {
         }
     }
 
-    pub(crate) fn directory_handler(&mut self) -> DirectoryHandler<'_> {
-        DirectoryHandler {
-            entry: self.entry(),
-            auth: &mut self.auth,
-            audit: &mut self.audit,
-            events: &mut self.events,
-            identity: &mut self.identity,
-            management: &mut self.management,
-            directories: &mut self.directories,
-        }
-    }
-
-    pub(crate) fn login_handler(&mut self) -> LoginHandler<'_> {
-        LoginHandler {
+    pub(crate) fn account_handler(&mut self) -> AccountHandler<'_> {
+        AccountHandler {
             entry: self.entry(),
             auth: &mut self.auth,
             audit: &mut self.audit,

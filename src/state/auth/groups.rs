@@ -13,7 +13,6 @@ use super::principal::{self, Principal};
 use super::visible_names::check_group_visible;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
-use crate::earlier_levels::auth::apply_claim;
 use crate::{LogTime, State, limits, owner, rejection};
 
 /// Memberships, indexed by principal and by group.
@@ -270,6 +269,11 @@ pub(crate) fn apply_newest_claim(
         groups.claim_times.insert(Arc::from(principal), time);
         apply_claim(groups, principal, claim);
     }
+}
+
+/// Applies a claim, however old it is.
+pub(crate) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
+    replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
 }
 
 /// Replaces the memberships from the previous claim. Memberships from administrators stay.

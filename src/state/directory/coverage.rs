@@ -15,7 +15,7 @@ use muster_text::case;
 use super::findings::is_absent;
 use super::reported::Reported;
 use super::scim::{GroupNames, ScimTable, content_of};
-use super::{DirectoryHandler, DirectoryView};
+use super::{AccountHandler, DirectoryView};
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{current_address, held_addresses, last_login};
@@ -229,7 +229,7 @@ impl DirectoryView<'_> {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Records that a limit has deleted an account, if its user may still have tokens.
     pub(crate) fn note_displaced(&mut self, account: &Account) {
         let connector = AccountRef::of_row(account).connector;

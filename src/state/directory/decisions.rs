@@ -14,7 +14,7 @@ use super::brake::waiting_reasons;
 use super::findings::ends_access;
 use super::locks::connector_principal;
 use super::reason::{Reason, part_of};
-use super::{DirectoryHandler, DirectoryView};
+use super::{AccountHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
@@ -55,7 +55,7 @@ impl DirectoryView<'_> {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Approves or discards an account's pending removal, or the part with the decision's reason.
     fn decide_about(&mut self, user_id: &str, decision: &DecideRemovals) {
         let connector = decision.connector_id.as_str();
@@ -115,7 +115,7 @@ impl ReplicatedCommand for DecideRemovals {
         }
 
         for finding in &findings {
-            state.directory_handler().decide_about(&finding.user_id, self);
+            state.account_handler().decide_about(&finding.user_id, self);
         }
         if self.approves {
             let now = state.time;

@@ -2,14 +2,14 @@
 
 use muster_log::{Account, EntryChange};
 
-use super::DirectoryHandler;
+use super::AccountHandler;
 use crate::auth::user_name::{UserName, check_user};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address};
 use crate::time::TICK;
 use crate::{LogTime, limits};
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     pub(super) fn follow_entry(&mut self, connector: &str, change: &EntryChange) {
         let key = AccountRef { connector, user_id: &change.user_id };
         let Some(mut account) = self.accounts().stored_account(key).cloned() else { return };

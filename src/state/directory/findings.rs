@@ -11,7 +11,7 @@ use muster_log::{
 
 use super::lag::note_server;
 use super::reason::Reason;
-use super::{DirectoryHandler, DirectoryView};
+use super::{AccountHandler, DirectoryView};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
@@ -109,7 +109,7 @@ impl<'a> DirectoryView<'a> {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Replaces the pending removal of an account, or deletes it if the finding takes nothing away.
     /// Only groups that the account has can be removed.
     pub(super) fn set_pending(&mut self, connector: &str, mut finding: Finding, source: Source) {
@@ -207,7 +207,7 @@ impl ReplicatedCommand for RecordFindings {
         for change in &self.entry_changes {
             let key = AccountRef { connector, user_id: &change.user_id };
             if state.directory_view().account_unchanged_since(key, asked).is_some() {
-                state.directory_handler().follow_entry(connector, change);
+                state.account_handler().follow_entry(connector, change);
             }
         }
         for user_id in &self.replicated {
@@ -251,15 +251,15 @@ fn record_finding(command: &RecordFindings, state: &mut State, finding: &Finding
 
     let lacks_evidence = finding.absence() != Absence::None && !is_certain(finding);
     if account.is_reported && !is_absent(account) && lacks_evidence {
-        state.directory_handler().forget_reported_account(key);
+        state.account_handler().forget_reported_account(key);
         return;
     }
 
     if finding.absence() == Absence::None {
-        state.directory_handler().readmit(key);
+        state.account_handler().readmit(key);
     }
     let source = Source::Search { asked, connector_version: command.connector_version };
-    state.directory_handler().set_pending(connector, finding.clone(), source);
+    state.account_handler().set_pending(connector, finding.clone(), source);
 }
 
 /// Records that what the account has gained is no longer known to only one directory server.

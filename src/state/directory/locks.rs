@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use muster_log::{Absence, AccountId, FleetEventKind, UserLock};
 
-use super::DirectoryHandler;
+use super::AccountHandler;
 use super::findings::is_absent;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -31,7 +31,7 @@ pub(crate) fn connector_principal(id: &str) -> Principal {
     Principal::TokenOwner(Arc::from(name))
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Locks one account and its addresses. An existing lock keeps its author. If no lock can be
     /// stored, the account's access at Muster still ends.
     pub(crate) fn lock_for_connector(&mut self, account: AccountRef<'_>, reason: &str) {

@@ -82,7 +82,7 @@ impl<'a> DirectoryView<'a> {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     pub(crate) fn forget_directories_of_deleted_connectors(&mut self) {
         let directories = &mut self.directories.by_connector;
         for id in directories.clone().keys() {
@@ -109,8 +109,8 @@ impl<'a> DirectoryView<'a> {
     }
 }
 
-/// Makes the access of accounts follow their directories.
-pub(crate) struct DirectoryHandler<'a> {
+/// Changes accounts and their access, by what a login or a directory says about their users.
+pub(crate) struct AccountHandler<'a> {
     pub(crate) entry: AppliedEntry,
     pub(crate) auth: &'a mut AuthState,
     pub(crate) audit: &'a mut AuditLog,
@@ -120,7 +120,7 @@ pub(crate) struct DirectoryHandler<'a> {
     pub(crate) directories: &'a mut Directories,
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     pub(crate) fn accounts(&self) -> Accounts<'_> {
         Accounts { entry: self.entry, identity: self.identity }
     }

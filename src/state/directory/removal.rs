@@ -6,7 +6,7 @@
 use muster_log::{Absence, Account, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess};
 use muster_text::escape::escape;
 
-use super::DirectoryHandler;
+use super::AccountHandler;
 use super::brake::{kept_reasons, waiting_reasons};
 use super::findings::{ends_access, is_absent, reason};
 use super::locks::connector_principal;
@@ -80,11 +80,11 @@ fn remove_due_access(state: &mut State, key: AccountRef<'_>, held: &Reasons, rev
         removal.approved.clear();
     }
     if ends_access(&due) {
-        state.directory_handler().carry_out_removal(key, &due, past_removal);
+        state.account_handler().carry_out_removal(key, &due, past_removal);
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Takes the groups in the finding from the account, and locks the account if its user is
     /// absent.
     fn carry_out_removal(

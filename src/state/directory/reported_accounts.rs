@@ -1,13 +1,16 @@
-//! *Reported* accounts stand for users whom only clusters knew, by their addresses alone.
+//! Accounts of users who have never signed in through Muster.
 //!
-//! No new ones are created, but an upgraded group can still have some. The leader deletes such an
-//! account unless it is locked. The directory is still asked about a locked one, so that its user
-//! can return.
+//! Say that ann@example.com had a token at a cluster before that cluster was enrolled. Up to feature
+//! level 6, Muster created an account from the agent's report, so that the directory could lock her if
+//! she left. Such a *reported* account has only an address.
+//!
+//! No new ones are created, and the leader deletes the stored ones unless they are locked. The
+//! directory is still asked about a locked one, so that its user can return.
 
 use muster_log::Account;
 
 use super::findings::is_absent;
-use super::{DirectoryHandler, DirectoryView};
+use super::{AccountHandler, DirectoryView};
 use crate::LogTime;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
@@ -38,7 +41,7 @@ impl<'a> DirectoryView<'a> {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Stores an account that has lost groups. Its other groups come from unreliable reports, so
     /// the clusters do not get them.
     pub(super) fn take_groups_of_reported(&mut self, account: Account) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use muster_log::{GroupsClaim, IssueUserToken};
 
-use crate::auth::groups::{GroupMemberships, replace_claimed};
+use crate::auth::groups::{GroupMemberships, apply_claim, replace_claimed};
 use crate::level::Feature;
 use crate::{LogTime, State};
 
@@ -33,11 +33,6 @@ fn apply_claim_keeping_removals(
         groups.claim_times.insert(Arc::from(principal), last_removal.max(issued));
     }
     replace_claimed(groups, principal, claimed);
-}
-
-/// Applies a claim, however old it is.
-pub(crate) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
-    replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
 }
 
 pub(crate) fn update_groups_at_level_3(

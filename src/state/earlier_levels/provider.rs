@@ -2,15 +2,15 @@
 
 use muster_log::{Account, Connector, EndSessions, Grant, OidcClient, SessionsEnded};
 
+use crate::directory::AccountHandler;
 use crate::identity::accounts::AccountRef;
 use crate::identity::grants::grant_id_of;
 use crate::level::Feature;
 use crate::people::end_access::Scope;
-use crate::provider::LoginHandler;
 use crate::provider::claims::ClaimsSource;
 use crate::{State, limits};
 
-impl LoginHandler<'_> {
+impl AccountHandler<'_> {
     /// Level 4 derives nothing from an account, and lower levels have none.
     pub(crate) fn reconcile_claims_at_level_4(&mut self, grant: &mut Grant, source: ClaimsSource) {
         if !self.entry.has(Feature::Accounts) || grant.person.is_none() {
@@ -36,7 +36,7 @@ impl LoginHandler<'_> {
             return self.identity.delete_logins_without_client_or_connector(self.entry.time);
         }
 
-        self.directory_handler().forget_directories_of_deleted_connectors();
+        self.forget_directories_of_deleted_connectors();
         let orphans = self.identity.orphans(usize::MAX);
         for id in &orphans.sessions {
             self.people_handler().end_access(Scope::Browser(id));
@@ -68,7 +68,7 @@ pub(crate) fn repeated_client_at_level_2(
 /// A deleted client is no longer linked to its cluster.
 pub(crate) fn finish_client_deletion_at_level_3(state: &mut State, id: &str) {
     state.management.clusters.unlink(id);
-    state.login_handler().end_orphans_at_level_5();
+    state.account_handler().end_orphans_at_level_5();
 }
 
 /// Ends only the sessions themselves, with their grants.

@@ -1,6 +1,6 @@
 //! Fleet monitoring. The modules follow the way of a heartbeat:
 //!
-//! 1. `heartbeats` stores it in its cluster.
+//! 1. `store_heartbeat` stores it in its cluster.
 //! 2. `evidence` decides what a heartbeat or its *absence* proves. The result is the cluster's
 //!    *liveness*: it is up, down with a component, or unknown. Its *timeline* records that.
 //! 3. `alarms` reads the timeline, and decides when somebody is warned or paged.
@@ -26,10 +26,10 @@ pub mod cluster_health;
 mod cluster_incidents;
 mod commands;
 pub mod evidence;
-mod heartbeats;
 pub mod muster_health;
 pub mod sentences;
 pub mod silences;
+mod store_heartbeat;
 
 use std::sync::Arc;
 use std::time::Duration;

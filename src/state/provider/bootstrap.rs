@@ -62,10 +62,10 @@ impl ReplicatedCommand for BootstrapIdentity {
         let clients = identity.clients.with_upserted(&self.clients)?;
 
         for connector in self.connectors.iter().flat_map(|given| &given.connectors) {
-            state.login_handler().free_connector_id(&connector.id);
+            state.account_handler().free_connector_id(&connector.id);
         }
         for client in self.clients.iter().filter_map(|given| given.client.as_ref()) {
-            state.login_handler().free_client_id(&client.id);
+            state.account_handler().free_client_id(&client.id);
         }
 
         let identity = &mut state.identity;
@@ -79,7 +79,7 @@ impl ReplicatedCommand for BootstrapIdentity {
 
         // The new list may lack a connector. Its logins end, except at lower levels.
         if state.has(Feature::Accounts) {
-            state.login_handler().end_logins_without_client_or_connector();
+            state.account_handler().end_logins_without_client_or_connector();
         }
         Ok(())
     }

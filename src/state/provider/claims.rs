@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use muster_log::{Account, Grant, Person};
 
-use super::LoginHandler;
+use crate::directory::AccountHandler;
 use crate::directory::findings::is_absent;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address, note_first_uses};
@@ -26,7 +26,7 @@ pub(crate) enum ClaimsSource {
     Stored,
 }
 
-impl LoginHandler<'_> {
+impl AccountHandler<'_> {
     /// Makes a grant and its account agree. Claims from the identity provider update the account.
     /// If the account has newer groups than the grant, the grant is corrected first.
     pub(super) fn reconcile_claims(&mut self, grant: &mut Grant, source: ClaimsSource) {
@@ -86,7 +86,7 @@ impl LoginHandler<'_> {
         account.is_refused = false;
         account.refusal_reason.clear();
         if has_groups {
-            self.directory_handler().keep_lost_groups(AccountRef::of_row(account), requested);
+            self.keep_lost_groups(AccountRef::of_row(account), requested);
             account.groups.clone_from(&person.groups);
             account.set_asserted(person.asserted());
             account.set_claimed(self.entry.time);
@@ -117,14 +117,13 @@ impl LoginHandler<'_> {
         }
 
         for address in &account.addresses {
-            self.directory_handler()
-                .replace_reported_account(AccountRef::of_row(&account).connector, &address.email);
+            self.replace_reported_account(AccountRef::of_row(&account).connector, &address.email);
         }
         self.store_and_derive(account, &removed_groups);
 
         displaced.extend(self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX));
         for account in &displaced {
-            self.directory_handler().note_displaced(account);
+            self.note_displaced(account);
         }
     }
 
@@ -152,7 +151,7 @@ impl LoginHandler<'_> {
             self.people_handler().hand_over_address(&address.email);
         }
         self.people_handler().note_login(&account);
-        self.directory_handler().link_to_scim_user(&account);
+        self.link_to_scim_user(&account);
         self.people_handler().derive_groups(AccountRef::of_row(&account), removed_groups);
     }
 }

@@ -77,7 +77,7 @@ impl ReplicatedCommand for CreateClient {
         let client = client_to_store(self, state)?;
 
         let secret_sealed = client.secret_sealed.clone();
-        state.login_handler().free_client_id(&client.id);
+        state.account_handler().free_client_id(&client.id);
         state.identity.clients.set(client);
         Ok(ClientCreated { secret_sealed })
     }
@@ -107,7 +107,7 @@ impl ReplicatedCommand for DeleteClient {
         }
         // The ID stays linked to its cluster, because Pachyderm's chart deletes and creates the
         // client at each start of pachd.
-        state.login_handler().end_logins_without_client_or_connector();
+        state.account_handler().end_logins_without_client_or_connector();
         Ok(())
     }
 }

@@ -77,7 +77,7 @@ impl ReplicatedCommand for IssueCode {
         state.identity.codes.make_room(now)?;
 
         let mut grant = grant.clone();
-        state.login_handler().reconcile_claims(&mut grant, source);
+        state.account_handler().reconcile_claims(&mut grant, source);
         state.identity.codes.set(digest, code_record(self, &grant, now));
 
         if let Some(session) = session {

@@ -47,7 +47,7 @@ impl ReplicatedCommand for CreateConnector {
         }
         check_capacity(connectors)?;
 
-        state.login_handler().free_connector_id(&connector.id);
+        state.account_handler().free_connector_id(&connector.id);
         state.identity.connectors.set(connector.clone());
         Ok(())
     }
@@ -98,7 +98,7 @@ impl ReplicatedCommand for DeleteConnector {
         connectors.require(&self.id)?;
 
         connectors.by_id.remove(self.id.as_str());
-        state.login_handler().end_logins_without_client_or_connector();
+        state.account_handler().end_logins_without_client_or_connector();
         Ok(())
     }
 }

@@ -78,7 +78,7 @@ impl ReplicatedCommand for RedeemCode {
         check_first_use(self, state, &code, &id)?;
 
         if let Some(grant) = &mut code.grant {
-            state.login_handler().reconcile_claims(grant, ClaimsSource::Stored);
+            state.account_handler().reconcile_claims(grant, ClaimsSource::Stored);
         }
         let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
         let code =
@@ -215,7 +215,7 @@ impl ReplicatedCommand for RefreshGrant {
         }
 
         let source = if has_asked_provider { ClaimsSource::Provider } else { ClaimsSource::Stored };
-        state.login_handler().reconcile_claims(&mut grant, source);
+        state.account_handler().reconcile_claims(&mut grant, source);
         state.people_handler().record_id_token(&grant);
         if !is_retry {
             family.lease = Bytes::new();
@@ -376,7 +376,7 @@ impl ReplicatedCommand for ForgetGrants {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.identity.delete_expired(state.time);
-        state.login_handler().end_batch_of_orphans();
+        state.account_handler().end_batch_of_orphans();
         // These notices were delivered, or their applications no longer want them.
         for id in &self.logout_notices {
             state.identity.sign_ins.logout_notices.remove(id);

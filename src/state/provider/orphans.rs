@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::LoginHandler;
+use crate::directory::AccountHandler;
 use crate::identity::IdentityState;
 use crate::identity::grants::grant_id_of;
 use crate::identity::row_index::GrantIndex;
@@ -58,14 +58,14 @@ impl State {
     }
 }
 
-impl LoginHandler<'_> {
+impl AccountHandler<'_> {
     /// Runs after a command that may have deleted a client or a connector.
     pub(super) fn end_logins_without_client_or_connector(&mut self) {
         if !self.entry.has(Feature::OrphanedLogins) {
             return self.end_orphans_at_level_5();
         }
 
-        self.directory_handler().forget_directories_of_deleted_connectors();
+        self.forget_directories_of_deleted_connectors();
         self.end_batch_of_orphans();
     }
 

@@ -48,7 +48,7 @@ impl ReplicatedCommand for RecordRefusal {
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
         // A locked person may have come with another account, which the lock must then cover, too.
         let user = UserName::of_address(&self.email).into_principal();
-        state.directory_handler().extend_lock(&user, key.to_id());
+        state.account_handler().extend_lock(&user, key.to_id());
 
         let mut account = state.accounts().account_or_new(key);
         // A locked account may have come with a new address. It is stored so that an operator

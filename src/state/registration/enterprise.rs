@@ -9,8 +9,8 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
+use super::accept_heartbeats::record_heartbeat;
 use super::clusters::check_registration;
-use super::heartbeats::record_heartbeat;
 use super::license::validated;
 use super::own_entry::upsert;
 use crate::access::AccessRule::{self, PermissionIfAuthOn};

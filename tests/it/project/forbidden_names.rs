@@ -152,7 +152,6 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/agent/probes/url.rs
         src/api/stream.rs
         src/base/net/bench_connection.rs
-        src/base/net/outbound.rs
         src/base/runtime/supervisor/mod.rs
         src/base/runtime/telemetry/log_writer.rs
         src/identity/connectors/ldap/ambiguous_names.rs

@@ -128,7 +128,7 @@ fn store(
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
     } else {
-        state.directory_handler().follow_scim_rename(connector, &resource, content);
+        state.account_handler().follow_scim_rename(connector, &resource, content);
     }
     store_content(state, connector, &mut resource, content);
     update_accounts(command, state, &resource);
@@ -157,7 +157,7 @@ fn store_content(
 /// Passes a user's activation or deactivation, or a group's changed members, on to the accounts.
 fn update_accounts(command: &ChangeScimResource, state: &mut State, resource: &ScimResource) {
     if command.kind() == ScimKind::User {
-        state.directory_handler().follow_scim_user(&command.connector_id, resource);
+        state.account_handler().follow_scim_user(&command.connector_id, resource);
     } else if let Some(members) = &command.members {
         GroupChange::new(command, resource).apply(state, members);
     }
@@ -183,7 +183,7 @@ fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource
         GroupChange::new(command, stored).apply(state, &remove_all);
     }
     for user_id in &stored.accounts {
-        state.directory_handler().set_scim_absence(
+        state.account_handler().set_scim_absence(
             &command.connector_id,
             user_id,
             Absence::ScimDeleted,

@@ -9,7 +9,7 @@ use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
 use super::{ScimKey, ScimTable, content_of};
 use crate::auth::user_name::UserName;
 use crate::directory::findings::{Source, is_absent, last_removed};
-use crate::directory::{DirectoryHandler, DirectoryView};
+use crate::directory::{AccountHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::{AppliedEntry, Feature};
@@ -131,7 +131,7 @@ impl ScimTable {
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Runs after the provider has sent a user. Links further matching accounts, and passes the
     /// user's activation or deactivation on to all linked accounts.
     pub(super) fn follow_scim_user(&mut self, connector: &str, user: &ScimResource) {

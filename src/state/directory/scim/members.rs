@@ -71,7 +71,7 @@ impl<'a> GroupChange<'a> {
             let groups =
                 account.groups.iter().filter(|group| removed_claims.contains(&case::fold(group)));
             finding.lost_groups.extend(groups.cloned());
-            state.directory_handler().set_pending(connector, finding, Source::Scim);
+            state.account_handler().set_pending(connector, finding, Source::Scim);
         }
     }
 
@@ -111,7 +111,7 @@ impl<'a> GroupChange<'a> {
                 state.directory_view().pending_finding(AccountRef { connector, user_id });
             if !finding.lost_groups.is_empty() {
                 finding.lost_groups.retain(|group| !self.claims.contains(&case::fold(group)));
-                state.directory_handler().set_pending(connector, finding, Source::Scim);
+                state.account_handler().set_pending(connector, finding, Source::Scim);
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use muster_log::Account;
 
-use crate::directory::DirectoryHandler;
+use crate::directory::AccountHandler;
 use crate::identity::accounts::AccountRef;
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     pub(crate) fn take_groups_at_level_5(&mut self, mut account: Account, groups: &[String]) {
         account.groups.retain(|group| !groups.contains(group));
         account.set_claimed(self.entry.time);

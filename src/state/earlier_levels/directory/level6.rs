@@ -7,7 +7,7 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::{UserName, check_user};
 use crate::command::ReplicatedCommand;
 use crate::directory::reported_accounts::reported_id;
-use crate::directory::{DirectoryHandler, DirectoryView};
+use crate::directory::{AccountHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
@@ -71,13 +71,13 @@ impl ReplicatedCommand for AddReportedUsers {
                 ..state.accounts().account_or_new(AccountRef { connector, user_id: &user_id })
             };
             state.identity.sign_ins.accounts.set(account.clone());
-            state.directory_handler().link_to_scim_user(&account);
+            state.account_handler().link_to_scim_user(&account);
         }
         Ok(())
     }
 }
 
-impl DirectoryHandler<'_> {
+impl AccountHandler<'_> {
     /// Also signs the user out, and sends the remaining groups to the clusters.
     pub(crate) fn take_groups_of_reported_at_level_6(&mut self, account: Account) {
         let now = self.entry.time;

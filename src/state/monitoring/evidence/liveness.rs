@@ -10,7 +10,7 @@ use muster_types::probe_details::{NO_URL, TURNED_OFF};
 use muster_types::v1::ProbeOutcome;
 
 use super::absence::Absence;
-use super::heartbeats::REPORT_LIFETIME;
+use super::observe_heartbeat::REPORT_LIFETIME;
 use crate::fleet::Cluster;
 use crate::fleet::health::record::INTERVAL_DEFAULT_MS;
 use crate::fleet::health::status::Status;

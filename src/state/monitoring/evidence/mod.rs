@@ -2,8 +2,8 @@
 
 pub mod absence;
 pub(crate) mod causes;
-pub mod heartbeats;
 pub(super) mod liveness;
+pub mod observe_heartbeat;
 mod outage;
 pub mod recent_heartbeats;
 mod repetition;

@@ -10,7 +10,7 @@ use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, SharedCluster};
 use crate::level::Feature;
 use crate::monitoring::evidence::absence::Absence;
-use crate::monitoring::evidence::heartbeats::HeartbeatChange;
+use crate::monitoring::evidence::observe_heartbeat::HeartbeatChange;
 use crate::monitoring::{Evaluator, Monitor};
 use crate::secret::Digest;
 use crate::time::LogTime;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use muster_log::{Beat, BeatOutcome, FleetEvent, FleetEventKind, Severity};
 
-use super::evidence::heartbeats::HeartbeatChange;
+use super::evidence::observe_heartbeat::HeartbeatChange;
 use super::sentences::UNOBSERVED;
 use super::{Evaluator, Monitor};
 use crate::events::cluster_event;

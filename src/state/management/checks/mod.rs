@@ -1,12 +1,13 @@
 //! Compares what an agent has seen at its cluster with what this server expects there. Each
 //! condition in `conditions.rs` has a method of the same name here, except `agent`.
 //!
-//! The *observation* is the part of a report that says what the agent has read from pachd. It is
-//! absent if the agent or a replica is of an earlier release. A check then uses what the rest of
-//! the report shows, or has the outcome `Unknown`.
+//! The *observation* is the part of a report that says what the agent has read from pachd.
+//! `old_agents` has the checks for a report without one.
 //!
 //! The fields `policies`, `locks` and `license` of a report are numbers: the version of the
 //! policies, and the revisions of the locks and of the license, that the cluster has.
+
+mod old_agents;
 
 use muster_log::{
     ClusterObservation, ConditionKind as Kind, LicenseState, ManagedCluster, SyncReport,
@@ -71,7 +72,17 @@ impl<'a> Checks<'a> {
     }
 
     pub(super) fn outcome(&self, kind: Kind) -> ConditionOutcome {
-        let check = match kind {
+        self.check(kind).err().unwrap_or(ConditionOutcome::Ok)
+    }
+
+    fn check(&self, kind: Kind) -> Check {
+        if self.report.observation.is_none()
+            && let Some(check) = self.check_without_observation(kind)
+        {
+            return check;
+        }
+
+        match kind {
             // `Agents::conditions` judges the agent by the age of its report.
             Kind::Unspecified | Kind::Agent => Ok(()),
             Kind::Pachd => self.pachd(),
@@ -87,8 +98,7 @@ impl<'a> Checks<'a> {
             Kind::LicenseServer => self.license_server(),
             Kind::Roles => self.roles(),
             Kind::Settings => self.settings(),
-        };
-        check.err().unwrap_or(ConditionOutcome::Ok)
+        }
     }
 
     /// The observation, if pachd has answered.
@@ -101,7 +111,7 @@ impl<'a> Checks<'a> {
     /// The agent then cannot read tokens, roles or the login, and another condition shows the
     /// cause.
     fn require_admin_access(&self) -> Check {
-        let basics = [self.pachd(), self.auth(), self.token()];
+        let basics = [Kind::Pachd, Kind::Auth, Kind::Token].map(|kind| self.check(kind));
         if basics.iter().any(|check| matches!(check, Err(ConditionOutcome::Failed(_)))) {
             Err(NOT_READABLE)
         } else {
@@ -110,24 +120,10 @@ impl<'a> Checks<'a> {
     }
 
     fn pachd(&self) -> Check {
-        match &self.report.observation {
-            Some(observation) => require_no_problem(&observation.pachd_problem),
-            // Without an observation, the problem of pachd comes from the last heartbeat. That
-            // heartbeat may be outdated, so it counts only if the report has a problem too.
-            None if self.report.problem.is_empty() => Ok(()),
-            None => require_no_problem(self.cluster.problem()),
-        }
-    }
-
-    /// Fails if the report has no observation and its problem contains `text`. Such a report tells
-    /// of a failure only in that way.
-    fn fail_if_old_report_says(&self, text: &str) -> Check {
-        let SyncReport { observation, problem, .. } = self.report;
-        require(observation.is_some() || !problem.contains(text), || problem)
+        require_no_problem(&self.report.observation.as_ref().ok_or(NOT_OBSERVED)?.pachd_problem)
     }
 
     fn auth(&self) -> Check {
-        self.fail_if_old_report_says("the auth service is not activated")?;
         require(
             !self.observation()?.is_auth_off,
             || "auth is off, so everybody can read and change its data",
@@ -135,7 +131,6 @@ impl<'a> Checks<'a> {
     }
 
     fn token(&self) -> Check {
-        self.fail_if_old_report_says("does not accept the agent")?;
         let observation = self.observation()?;
         // Without auth, nobody can tell whether pachd would accept the agent's token.
         if observation.is_auth_off {
@@ -195,10 +190,11 @@ impl<'a> Checks<'a> {
 
     fn locks(&self) -> Check {
         self.require_admin_access()?;
-        require_no_problem(
-            self.observation()
-                .map_or(&self.report.problem, |observation| &observation.locks_problem),
-        )?;
+        require_no_problem(&self.observation()?.locks_problem)?;
+        self.require_all_locks()
+    }
+
+    fn require_all_locks(&self) -> Check {
         let has_all =
             applied_locks(self.report) >= self.agents.management.lock_revision_for(&self.row.id);
         if has_all {
@@ -217,10 +213,11 @@ impl<'a> Checks<'a> {
 
     fn policies(&self) -> Check {
         self.require_admin_access()?;
-        require_no_problem(
-            self.observation()
-                .map_or(&self.report.problem, |observation| &observation.policies_problem),
-        )?;
+        require_no_problem(&self.observation()?.policies_problem)?;
+        self.require_current_policies()
+    }
+
+    fn require_current_policies(&self) -> Check {
         if self.has_current_policies() {
             Ok(())
         } else {
@@ -232,10 +229,6 @@ impl<'a> Checks<'a> {
     /// another identity provider.
     fn login(&self) -> Check {
         self.require_admin_access()?;
-        if self.report.observation.is_none() {
-            self.login_without_observation()?;
-        }
-
         let observation = self.observation()?;
         // pachd still has the previous issuer URL of this server, which must not be mistaken for a
         // foreign provider. The condition `client` reports the outdated URL.
@@ -253,27 +246,6 @@ impl<'a> Checks<'a> {
                 format!("users log in at {provider}, where no lock blocks them")
             },
         )
-    }
-
-    /// Looks for signs of another identity provider in what this server itself knows of the
-    /// cluster.
-    fn login_without_observation(&self) -> Check {
-        let client = self.cluster.client_id();
-        if !client.is_empty() {
-            require(self.agents.identity.clients.get(client).is_some(), || {
-                format!("users log in with the client {client}, which Muster does not have")
-            })?;
-        }
-        // Without a linked client, the cluster may have a provider that gives locked users new
-        // tokens. The agent of an earlier release revokes tokens only until the ID tokens from
-        // before the lock have expired.
-        if self.row.clients.is_empty() {
-            require(
-                !self.agents.management.locks.has_lock_older_than_id_tokens(self.now),
-                || "it may have a login of its own, and its agent of an earlier release has stopped revoking",
-            )?;
-        }
-        Ok(())
     }
 
     /// A cluster that logs users in here needs an OIDC client that exists and is linked to it. The
