@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use muster_base::license::TrustRoots;
 use muster_base::runtime::clock::SystemClock;
 use muster_config::{Config, Settings};
 
@@ -25,14 +26,21 @@ pub(super) fn errors(settings: &Settings) -> Vec<String> {
 
 fn errors_of_variables(mut config: Config) -> Result<Vec<String>, ServeError> {
     config.issuer_ca.take_if(|file| !file.exists());
+    let mut errors = Vec::new();
     if config.license_keys.iter().any(|file| !file.exists()) {
-        // The missing key may be the one that has signed the license.
-        config.environment.license_key = None;
+        // The missing key may be the one that has signed the license, so only its format is checked.
+        if let Some(code) = config.environment.license_key.take()
+            && let Err(error) =
+                TrustRoots::new(Vec::new()).inspect(code.expose()).and_then(|it| it.claims)
+        {
+            errors.push(format!("LICENSE_KEY is invalid: {error}"));
+        }
         config.license_keys.retain(|file| file.exists());
     }
 
     let license_keys = startup::trust_roots(&config)?;
     let authorities = startup::issuer_roots(&config)?;
     let options = startup::connector_options(&config, authorities, Arc::new(SystemClock));
-    Ok(invalid_values(&config, &license_keys, &options))
+    errors.extend(invalid_values(&config, &license_keys, &options));
+    Ok(errors)
 }

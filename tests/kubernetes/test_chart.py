@@ -138,6 +138,19 @@ def test_every_value_changes_the_result():
             pytest.fail(f"{'.'.join(path)} has no effect in any file of values/")
 
 
+def test_the_check_reads_no_secret_that_the_upgrade_may_change():
+    def checks_values(*extra_env):
+        objects = render({"extraEnv": list(extra_env)})
+        (container,) = objects["Job/muster-upgrade-check"]["spec"]["template"]["spec"]["containers"]
+        assert "own-secret" not in json.dumps(container)
+        return {"name": "MUSTER_UPGRADE_CHECK_VALUES", "value": "true"} in container["env"]
+
+    secret = {"valueFrom": {"secretKeyRef": {"name": "own-secret", "key": "a"}}}
+    assert checks_values({"name": "AWS_SECRET_ACCESS_KEY"} | secret, {"name": "MUSTER_BACKUP_KEEP", "value": "3"})
+    assert not checks_values({"name": "MUSTER_BACKUP_TO"} | secret)
+    assert not checks_values({"name": "KEEP"} | secret, {"name": "MUSTER_BACKUP_KEEP", "value": "$(KEEP)"})
+
+
 def test_variables_are_settings():
     flags = set(re.findall(r"--([a-z-]+)", run(MUSTER, "serve", "--help").stdout))
     names = {it for name in VALUES for it in variables(rendered(name)) if it.startswith("MUSTER_")}

@@ -44,6 +44,7 @@ def test_an_invalid_value_reaches_no_pod(release):
         ({"identity": identity | {"connectors": {"value": [{"id": "a", "name": "A", "type": "oidk"}]}}}, "oidk"),
         ({"identity": identity | {"clients": {"value": "- id: [wiki"}}}, "IDP_ADDITIONAL_CLIENTS"),
         ({"identity": identity | {"caCertificates": "no certificate"}}, "issuer-ca"),
+        ({"license": release.values["license"] | {"key": {"value": "eyJUb2tlbiI6"}}}, "LICENSE_KEY"),
     ]:
         log = release.refused_upgrade(**values)
         assert "no pod was changed" in log and reason in log, log

@@ -27,7 +27,11 @@ impl restore_server::Restore for RestoreService {
     ) -> Result<Response<RestoreStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        Ok(Response::new(restore_status(&state, self.server.now())))
+        let mut status = restore_status(&state, self.server.now());
+        if status.quarantined {
+            status.absent_replicas = absent_replicas(self.server);
+        }
+        Ok(Response::new(status))
     }
 
     async fn confirm(
@@ -39,6 +43,12 @@ impl restore_server::Restore for RestoreService {
         tracing::info!("restored state confirmed, rejecting heartbeats of unknown clusters");
         Ok(Response::new(ConfirmRestoreResponse {}))
     }
+}
+
+fn absent_replicas(server: &ServerContext) -> Vec<String> {
+    let members = server.replica.group().record().member_addresses();
+    let configured = server.config.initial_cluster.iter().map(|seed| seed.name.clone());
+    configured.filter(|name| members.iter().all(|member| member.name != *name)).collect()
 }
 
 fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
@@ -78,11 +88,13 @@ fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {
         AgentKind::WithCredentials => StraySender::AgentWithCredentials,
         AgentKind::Monitoring => StraySender::MonitoringAgent,
     };
+    let registration = state.fleet().get(id);
     StrayCluster {
         id: id.to_owned(),
         beats: cluster.heartbeats,
         last_beat: cluster.last_heartbeat.to_proto(),
-        registered: state.fleet().get(id).is_some(),
+        registered: registration.is_some(),
+        registered_since: registration.is_some_and(|it| it.created_at > cluster.last_heartbeat),
         sender: sender.into(),
         managed: state.management().clusters().get(id).is_some(),
     }

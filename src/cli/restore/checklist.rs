@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::format::relative_time::{in_future, milliseconds_between, whole_seconds};
 
-const ATTRIBUTES: &str = "Give the cluster the region, the tier and all labels that it had, or \
-                          policies will remove the roles of its users.";
+const ATTRIBUTES: &str = "Give the cluster the region, the tier and all labels that it had, and \
+                          change no policy until then, or its users will lose their roles.";
 
 #[derive(Serialize)]
 pub(super) struct Step {
@@ -40,6 +40,9 @@ enum Repair {
 impl Repair {
     /// If the server does not tell who has sent the heartbeats, the operator must choose.
     fn candidates(stray: &StrayCluster) -> &'static [Repair] {
+        if stray.registered_since {
+            return &[];
+        }
         match stray.sender() {
             StraySender::AgentWithToken | StraySender::Agent => &[Repair::NewToken],
             StraySender::AgentWithCredentials => &[Repair::Create],
@@ -51,15 +54,18 @@ impl Repair {
 
     fn command(self, stray: &StrayCluster) -> String {
         let id = quote(&stray.id);
-        // A managed cluster has kept its attributes.
+        // A managed cluster has kept its attributes. With the brackets, a command that is pasted unchanged
+        // fails, and does not put the cluster into the tier TIER.
         let attributes =
-            if stray.managed { "" } else { " --region REGION --tier TIER --label KEY=VALUE" };
+            if stray.managed { "" } else { " --region <REGION> --tier <TIER> --label <KEY=VALUE>" };
         match self {
             Repair::NewToken => format!(
                 "muster cluster enrollment-token create --reusable --cluster={id}{attributes}"
             ),
             Repair::Create => {
-                format!("muster cluster create {id} --force --cluster PACHD --out DIR{attributes}")
+                format!(
+                    "muster cluster create {id} --force --cluster <PACHD> --out <DIR>{attributes}"
+                )
             }
             Repair::Rotate => rotate_command(&stray.id),
             Repair::Register if stray.registered => format!(
@@ -123,10 +129,11 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
         let text = format!(
             "Repeat all lost changes of policies with one command, because the first change \
              replaces all newer policies at {}. `muster export policies` writes a file to \
-             edit. To accept the restored policies instead, run `muster policy confirm`.",
+             edit. `muster policy confirm --dry-run` shows what is lost. To accept the restored \
+             policies instead, run it without that flag.",
             status.newer_policies.join(", ")
         );
-        steps.push(Step::new(text, vec!["muster apply --prune --file FILE".to_owned()]));
+        steps.push(Step::new(text, vec!["muster apply --prune --file <FILE>".to_owned()]));
     }
     steps
 }
@@ -150,8 +157,17 @@ pub(super) fn steps(status: &RestoreStatus) -> Vec<Step> {
     if !status.quarantined {
         return steps;
     }
-    let is_ready = steps.is_empty() && early_confirmation(status).is_none();
+    let is_ready =
+        steps.is_empty() && status.strays.is_empty() && early_confirmation(status).is_none();
 
+    if !status.absent_replicas.is_empty() {
+        let text = format!(
+            "Start the replicas that have not joined the group: {}. If one has run for more than a \
+             minute, its log says why it cannot join.",
+            status.absent_replicas.join(", ")
+        );
+        steps.push(Step::new(text, vec!["muster doctor".to_owned()]));
+    }
     steps.push(Step::new(
         "Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this \
          table names each kind.",
@@ -191,24 +207,23 @@ pub(super) fn early_confirmation(status: &RestoreStatus) -> Option<String> {
     if !status.quarantined {
         return None;
     }
-    let loss = "would be rejected, and lose its enterprise features";
+    let mut risks = Vec::new();
     if let Some(end) = end_of_wait(status) {
-        return Some(format!(
-            "until {end}, a cluster that was registered after the backup may not have sent a \
-             heartbeat yet. Such a cluster {loss}."
+        risks.push(format!(
+            "Until {end}, a cluster that was registered after the backup may not have sent a \
+             heartbeat yet."
         ));
-    }
-    if is_unreached(status) {
-        return Some(format!(
-            "no cluster has reached this group yet. A cluster that was registered after the backup \
-             {loss}."
-        ));
+    } else if is_unreached(status) {
+        risks.push("No cluster has reached this group yet, so some may be unknown.".to_owned());
     }
     if !status.newer_secrets.is_empty() {
-        return Some(format!(
-            "the restore has lost the secrets of {}. Each of these clusters {loss}.",
-            status.newer_secrets.join(", ")
-        ));
+        let ids = status.newer_secrets.join(", ");
+        risks.push(format!("The restore has lost the secrets of {ids}."));
     }
-    None
+
+    if risks.is_empty() {
+        return None;
+    }
+    let risks = risks.join(" ");
+    Some(format!("{risks} Such a cluster would be rejected, and lose its enterprise features."))
 }

@@ -36,7 +36,9 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
 
     let steps = checklist::steps(status);
     if !steps.is_empty() {
-        text.push_str("\nWhat is left to do, in this order (replace the words in capitals):\n");
+        text.push_str(
+            "\nWhat is left to do, in this order (replace the parts in angle brackets):\n",
+        );
     }
     for (number, step) in (1..).zip(steps) {
         let lines = wrap(&escape_line(&step.text));
@@ -89,7 +91,13 @@ fn wrap(text: &str) -> Vec<String> {
 }
 
 fn stray_row(stray: &StrayCluster) -> [String; 4] {
-    let reason = if stray.registered { "wrong secret" } else { "not registered" };
+    let reason = if stray.registered_since {
+        "registered again, but no heartbeat since"
+    } else if stray.registered {
+        "wrong secret"
+    } else {
+        "not registered"
+    };
     let last = whole_seconds(stray.last_beat.as_ref());
     [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
 }
@@ -194,6 +202,7 @@ mod tests {
                 StrayCluster { registered: true, ..stray("old", StraySender::Pachd) },
                 StrayCluster { registered: true, managed: true, ..stray("hr", StraySender::Pachd) },
             ],
+            absent_replicas: vec!["c".to_owned()],
             lost_locks: vec!["bob@example.com".to_owned()],
             newer_secrets: vec!["hr".to_owned(), "sales".to_owned()],
             newer_policies: vec!["sales".to_owned()],
@@ -214,21 +223,21 @@ mod tests {
             old      3           2021-05-21T18:38:36Z  wrong secret
             hr       3           2021-05-21T18:38:36Z  wrong secret
 
-            What is left to do, in this order (replace the words in capitals):
+            What is left to do, in this order (replace the parts in angle brackets):
 
             1. Lock these users again, or unlock them. Their agents keep the locks, but Muster has lost them.
                  muster user lock bob@example.com
 
             2. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the
-               tier and all labels that it had, or policies will remove the roles of its users. Put the token
-               into the agent's --enrollment-token-file (in Helm, the Secret muster-agent). The agent needs no
-               restart.
-                 muster cluster enrollment-token create --reusable --cluster=payroll --region REGION --tier TIER --label KEY=VALUE
+               tier and all labels that it had, and change no policy until then, or its users will lose their
+               roles. Put the token into the agent's --enrollment-token-file (in Helm, the Secret
+               muster-agent). The agent needs no restart.
+                 muster cluster enrollment-token create --reusable --cluster=payroll --region <REGION> --tier <TIER> --label <KEY=VALUE>
 
             3. Repeat the enrollment of each cluster that you have enrolled by hand. DIR must have its latest
                credentials, because older ones lock the agent out. Give the cluster the region, the tier and
-               all labels that it had, or policies will remove the roles of its users.
-                 muster cluster create legal --force --cluster PACHD --out DIR --region REGION --tier TIER --label KEY=VALUE
+               all labels that it had, and change no policy until then, or its users will lose their roles.
+                 muster cluster create legal --force --cluster <PACHD> --out <DIR> --region <REGION> --tier <TIER> --label <KEY=VALUE>
 
             4. Register each cluster that is not managed again, with the cluster as pachctl's active context
                and Muster as its enterprise context. If Pachyderm's chart registers the cluster, restart its
@@ -241,18 +250,23 @@ mod tests {
                  muster cluster rotate-secrets sales
 
             6. Repeat all lost changes of policies with one command, because the first change replaces all
-               newer policies at sales. `muster export policies` writes a file to edit. To accept the restored
-               policies instead, run `muster policy confirm`.
-                 muster apply --prune --file FILE
+               newer policies at sales. `muster export policies` writes a file to edit. `muster policy confirm
+               --dry-run` shows what is lost. To accept the restored policies instead, run it without that
+               flag.
+                 muster apply --prune --file <FILE>
 
-            7. Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this table
+            7. Start the replicas that have not joined the group: c. If one has run for more than a minute, its
+               log says why it cannot join.
+                 muster doctor
+
+            8. Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this table
                names each kind.
                  muster help runbook after-a-restore
 
-            8. Wait until 2021-05-21T19:37:36Z (in 58m00s). pachd sends one heartbeat per hour, so further
+            9. Wait until 2021-05-21T19:37:36Z (in 58m00s). pachd sends one heartbeat per hour, so further
                unknown clusters may appear until then.
 
-            9. Check again. When nothing else is left, this list says how to end the quarantine.
+            10. Check again. When nothing else is left, this list says how to end the quarantine.
                  muster restore status
         "#]].assert_eq(&format_status(&status));
         assert_eq!(output::to_json(status_json(&status))["strays"][3]["registered"], true);
@@ -266,6 +280,17 @@ mod tests {
         assert!(!names_confirm(RestoreStatus { heard_clusters: 0, ..quarantine_after(60) }));
         let newer_secrets = vec!["hr".to_owned()];
         assert!(!names_confirm(RestoreStatus { newer_secrets, ..quarantine_after(60) }));
+    }
+
+    #[test]
+    fn a_cluster_that_is_registered_again_is_not_deleted() {
+        let repaired = StrayCluster {
+            registered: true,
+            registered_since: true,
+            ..stray("lab", StraySender::Pachd)
+        };
+        let text = format_status(&RestoreStatus { strays: vec![repaired], ..quarantine_after(60) });
+        assert!(!text.contains("--id=lab") && !text.contains("muster restore confirm"), "{text}");
     }
 
     #[test]

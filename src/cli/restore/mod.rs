@@ -68,7 +68,7 @@ impl Confirm {
         if !before.strays.is_empty() && !self.yes {
             before = confirm_unknown_clusters(&server, &before).await?;
         } else if let Some(risk) = checklist::early_confirmation(&before) {
-            let risk = format!("It is too early to confirm the restore: {risk}");
+            let risk = format!("It is too early to confirm the restore. {risk}");
             confirm::ask_or_warn_unless(self.yes, &risk)?;
             if !self.yes && confirm::is_interactive() {
                 before = require_no_further_clusters(&server, &before).await?;

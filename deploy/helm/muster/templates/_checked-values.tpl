@@ -21,6 +21,18 @@ because the same upgrade may be about to create or correct those.
 {{- end }}{{ end }}
 {{- end -}}
 
+{{/* Whether the check can know all settings. Without one of them, it would find errors in the others. */}}
+{{- define "muster.knowsAllSettings" -}}
+{{- $environment := include "muster.environment" . -}}
+{{- $isKnown := true -}}
+{{- range .Values.extraEnv -}}
+  {{- $source := .valueFrom | default dict -}}
+  {{- $isSetting := or (hasPrefix "MUSTER_" .name) (contains (printf "$(%s)" .name) $environment) -}}
+  {{- if and $isSetting (or $source.secretKeyRef $source.configMapKeyRef) }}{{ $isKnown = false }}{{ end -}}
+{{- end -}}
+{{ $isKnown }}
+{{- end -}}
+
 {{/* The environment of a replica, without what would change how the check connects to the group. */}}
 {{- define "muster.checkedEnvironment" -}}
 {{- $secret := printf "%s-upgrade-check" (include "muster.name" .) -}}
@@ -40,10 +52,6 @@ because the same upgrade may be about to create or correct those.
 - {{ toJson . }}
 {{- else if hasKey $data (get $ownKeys .name) }}
 - {name: {{ .name }}, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: {{ get $ownKeys .name }}, optional: true}}}
-{{- else if hasPrefix "MUSTER_" .name }}
-{{- /* Other settings may require this one. */}}
-{{- $_ := set $reference "optional" true }}
-- {{ toJson . }}
 {{- end }}
 {{- end }}
 {{- /* The replica requires this together with LICENSE_KEY, but accepts any value. */}}

@@ -31,7 +31,8 @@ spec:
     # old pod only when the pods above it work, which must stay possible.
     - name: hasNewRule
       expression: params.spec.updateStrategy.?rollingUpdate.?maxUnavailable.hasValue()
-    # A correction or a rollback starts without an updated pod, and so may replace all broken ones.
+    # The controller replaces all broken pods in its first pass after a correction or a rollback, before it has
+    # written the status of the new generation.
     - name: isRolloutWaiting
       expression: >-
         params.status.observedGeneration == params.metadata.generation
@@ -41,7 +42,7 @@ spec:
     - name: isOldPod
       expression: >-
         oldObject.status.phase == 'Running'
-        && oldObject.metadata.labels['controller-revision-hash'] == params.status.currentRevision
+        && oldObject.metadata.labels['controller-revision-hash'] != params.status.updateRevision
         && int(oldObject.metadata.labels['apps.kubernetes.io/pod-index']) < params.spec.replicas
   validations:
     - expression: "!(variables.hasNewRule && variables.isRolloutWaiting && variables.isOldPod)"

@@ -3,7 +3,8 @@
 {{- $name := include "muster.name" . -}}
 {{- $arguments := list "upgrade" "prepare" "--statefulset" $name "--replicas" (toString .Values.replicas) -}}
 {{- /* Variables instead of flags, because the image may have an earlier release. */ -}}
-{{- $variables := dict "MUSTER_POD_REVISION" (include "muster.podRevision" .) "MUSTER_UPGRADE_CHECK_VALUES" true -}}
+{{- $variables := dict "MUSTER_POD_REVISION" (include "muster.podRevision" .) -}}
+{{- $_ := set $variables "MUSTER_UPGRADE_CHECK_VALUES" (include "muster.knowsAllSettings" .) -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_PARTITION" .Values.upgrade.partition -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_MIN_READY_SECONDS" .Values.upgrade.minReadySeconds -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_HAS_GUARD" .Values.upgrade.guard -}}
