@@ -51,6 +51,9 @@ class Release:
         self.kubectl("wait", "serviceaccount/default", "--for=create", TIMEOUT)
 
     def close(self):
+        # The objects of upgrade.guard belong to no namespace.
+        kinds = "validatingadmissionpolicies,validatingadmissionpolicybindings"
+        self.kubectl("delete", kinds, f"{self.namespace}.muster", "--ignore-not-found")
         self.kubectl("delete", "namespace", *self.own_namespaces, "--ignore-not-found", "--wait=false")
 
     def describe(self):

@@ -190,8 +190,8 @@ def test_lose_one_volume_and_then_a_majority(release):
 
 
 def recover(release, lost):
-    """Creates a new group from the volume of muster-2, with the pod of the guide."""
-    pod = guide_values("### Recover from the loss of a majority")
+    """Creates a new group from the volume of muster-2, with the pod of the runbook."""
+    pod = guide_values("## Loss of the majority", guide.RECOVERY)
     container = pod["spec"]["containers"][0]
     container["image"] = f"{REPOSITORY}:{VERSION}"
     container["args"] += ["--survivor=muster-2", *(f"--lost={it['id']}" for it in lost)]

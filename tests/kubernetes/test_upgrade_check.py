@@ -29,8 +29,9 @@ def test_a_group_that_it_cannot_reach(release):
     # An interrupted helm test leaves its pod running, which is no replica.
     release.create(release.template("tests/status.yaml"))
     release.kubectl("wait", "pod/muster-test", "--for=condition=Ready", TIMEOUT)
+    release.values["settings"] = {}
     assert "Kubernetes lists no ready replica" in release.run_check()
-    release.upgrade(settings={})
+    release.upgrade()
 
     for tls in ({"secretName": "muster-peer-tls"}, {"enabled": False}):
         log = release.refused_upgrade(**ONE_REPLICA, tls=tls)

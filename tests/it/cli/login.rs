@@ -67,7 +67,7 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         $ cluster delete payroll
         plan:
           delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
-          up to Pachyderm 2.11, it loses its license at its next heartbeat
+          if it still gets its license from Muster, it loses it at its next heartbeat (up to Pachyderm 2.11)
         2| server: SERVER (context test)
         2| error: confirmation required, but standard input is not a terminal
         2|   cause: This will delete the cluster payroll
@@ -76,7 +76,7 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         $ cluster delete payroll -y
         plan:
           delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
-          up to Pachyderm 2.11, it loses its license at its next heartbeat
+          if it still gets its license from Muster, it loses it at its next heartbeat (up to Pachyderm 2.11)
         cluster payroll is deleted
         2| server: SERVER (context test)
         $ login --token-file robot
