@@ -9,7 +9,7 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::health::timeline::Liveness;
 use muster_state::fleet::silence::Silence;
 use muster_state::fleet::tiers::resembles_production;
-use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
+use muster_state::incidents::CLUSTER_KINDS;
 use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, Incident, IncidentKind, IncidentUpdate, Severity};
+use muster_log::{FleetEvent, IncidentKind, Severity};
 use muster_state::events::severity_name;
-use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
+use muster_state::incidents::ReceiverSet;
+use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State};
@@ -36,7 +37,7 @@ type Labels = BTreeMap<String, String>;
 /// `now` is the time of the wall clock.
 pub fn of(
     incident: &Incident,
-    receiver_bit: u64,
+    receivers: ReceiverSet,
     state: &State,
     origin: &Origin,
     now: LogTime,
@@ -44,15 +45,15 @@ pub fn of(
     let is_stored = incident.id != 0;
     // Nobody resolves the alerts of a copy that is deleted, or that gets other labels when it is confirmed.
     let gets_resolution =
-        (is_stored || incident.kind() == IncidentKind::Quorum) && !origin.may_be_copy;
+        (is_stored || incident.kind == IncidentKind::Quorum) && !origin.may_be_copy;
     let starts = incident.updates.iter().filter(|update| {
         // An incident of feature level 2 is not stored, and so is addressed to no receiver.
-        let is_addressed = update.addressed & receiver_bit != 0 || !is_stored;
+        let is_addressed = update.addressed.overlaps(receivers) || !is_stored;
         update.is_start() && is_addressed
     });
 
     let alert = |update: &IncidentUpdate| {
-        let event = update.event();
+        let event = &update.event;
         let mut labels = incident_labels(incident, event, origin);
         if update.has_page_label {
             labels.insert("page".to_owned(), update.page.clone());
@@ -103,8 +104,8 @@ fn labels(name: &str, severity: Severity, origin: &Origin) -> Labels {
 
 fn incident_labels(incident: &Incident, event: &FleetEvent, origin: &Origin) -> Labels {
     let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity(), origin);
-    let is_region = [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected]
-        .contains(&incident.kind());
+    let is_region =
+        [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected].contains(&incident.kind);
     if !is_region {
         let name = if incident.is_about_cluster() { "cluster_id" } else { "subject" };
         labels.insert(name.to_owned(), incident.subject.clone());
@@ -133,8 +134,7 @@ fn annotations(
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
     let until = end.map_or(now, FleetEvent::time);
-    let last_seen =
-        incident.last_seen().filter(|_| incident.kind() == IncidentKind::ClusterUnheard);
+    let last_seen = incident.last_seen.filter(|_| incident.kind == IncidentKind::ClusterUnheard);
     let sentence = |event| ProblemDescription::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");
 

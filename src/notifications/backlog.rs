@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_log::{ReceiverRecord, Severity};
-use muster_state::incidents::{IncidentExt as _, Recipient};
+use muster_state::incidents::Recipient;
 use muster_state::notifications::plain_events;
 use muster_state::{LogTime, State};
 

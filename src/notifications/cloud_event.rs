@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, Incident, IncidentChange};
+use muster_log::{FleetEvent, IncidentChange};
 use muster_state::LogTime;
 use muster_state::events::{event_id, kind_name, severity_name};
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_types::component::Component;
 use serde_json::{Value, json};
@@ -177,7 +177,7 @@ fn incident(incident: &Incident, change: IncidentChange, origin: &Origin) -> Val
         "change": change_name(change),
         "severity": severity_name(incident.severity()),
         "opened": clock::rfc3339(incident.opened().as_micros()),
-        "last_heartbeat": (incident.last_seen_us != 0).then(|| clock::rfc3339(incident.last_seen_us)),
+        "last_heartbeat": incident.last_seen.map(|time| clock::rfc3339(time.as_micros())),
         "address": incident.address,
         "labels": labels,
         "reported_labels": incident.reported_labels,

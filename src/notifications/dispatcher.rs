@@ -18,10 +18,11 @@ use std::time::Duration;
 
 use muster_hooks::mutant;
 use muster_log::{
-    DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, ReceiverSettings,
+    DeliveredUpdate, FailedDelivery, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, Severity,
 };
-use muster_state::incidents::{IncidentExt as _, Recipient, UpdateExt as _};
+use muster_state::incidents::Incident;
+use muster_state::incidents::Recipient;
 use muster_state::level::Feature;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State, limits};
@@ -553,7 +554,7 @@ fn has_unreported_critical_incident(state: &State) -> bool {
             return false;
         }
         let last_start = incident.updates.iter().rfind(|update| update.is_start());
-        last_start.is_some_and(|start| start.addressed != 0 && !start.has_reached_anybody())
+        last_start.is_some_and(|start| !start.addressed.is_empty() && !start.has_reached_anybody())
     })
 }
 
@@ -574,7 +575,7 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
     let recipient = Recipient::new(receiver, None);
     let current = incidents.iter().filter(|incident| {
         let is_newest_of_subject = || {
-            let mut all = incidents.of_subject(incident.kind(), &incident.subject);
+            let mut all = incidents.of_subject(incident.kind, &incident.subject);
             all.next_back().is_some_and(|last| last.id == incident.id)
         };
         // Without the label of its page, an end would also resolve the next incident.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::{Incident, IncidentChange};
+use muster_log::IncidentChange;
 use muster_state::State;
+use muster_state::incidents::Incident;
 use reqwest::Url;
 use serde_json::Value;
 

@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
-use muster_state::incidents::{IncidentExt as _, UpdateExt, describe_cluster};
+use muster_log::{FleetEvent, IncidentChange, Severity};
+use muster_state::incidents::describe_cluster;
+use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::{LogTime, State};
 
 /// The most notices in one message.
@@ -30,7 +31,7 @@ impl Notice {
     pub fn event(&self) -> &FleetEvent {
         match self {
             Notice::Update(incident, position) => {
-                incident.updates.get(*position).map_or_else(|| incident.problem(), |it| it.event())
+                incident.updates.get(*position).map_or_else(|| incident.problem(), |it| &it.event)
             }
             Notice::Event(event) => event,
         }
@@ -47,7 +48,7 @@ impl Notice {
     pub fn change(&self) -> IncidentChange {
         match self {
             Notice::Update(incident, position) => {
-                incident.updates.get(*position).map(IncidentUpdate::change).unwrap_or_default()
+                incident.updates.get(*position).map(|update| update.change).unwrap_or_default()
             }
             Notice::Event(_) => IncidentChange::Unspecified,
         }
@@ -71,7 +72,7 @@ impl Notice {
 
     /// The notice of an incident's last escalation, or else of its opening.
     pub fn problem_of(incident: &Arc<Incident>) -> Notice {
-        let position = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+        let position = incident.updates.iter().rposition(IncidentUpdate::is_start).unwrap_or(0);
         Notice::Update(Arc::clone(incident), position)
     }
 }

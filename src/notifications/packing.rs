@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_hooks::mutant;
-use muster_log::{Incident, IncidentChange};
+use muster_log::IncidentChange;
 use muster_state::LogTime;
 use muster_state::events::cluster_of;
+use muster_state::incidents::Incident;
 
 use super::backlog::Chain;
 use super::message::{Message, NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};

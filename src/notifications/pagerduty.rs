@@ -3,7 +3,6 @@
 use muster_base::runtime::clock;
 use muster_log::Severity;
 use muster_state::events::severity_name;
-use muster_state::incidents::IncidentExt as _;
 use serde_json::{Value, json};
 
 use super::links;

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use muster_log::{FleetEvent, IncidentChange};
 use muster_state::LogTime;
-use muster_state::incidents::{IncidentExt as _, Incidents, Recipient, UpdateExt};
+use muster_state::incidents::IncidentUpdate;
+use muster_state::incidents::{Incidents, Recipient};
 
 use super::backlog::Chain;
 use super::message::{Message, Notice, PageAction};
@@ -119,20 +120,20 @@ fn page_messages(
 /// A relapse repeats the last start, but may have another cause.
 fn with_current_problem(mut notice: Notice) -> Notice {
     if let Notice::Update(incident, position) = &mut notice
-        && incident.updates.iter().rposition(UpdateExt::is_start) == Some(*position)
+        && incident.updates.iter().rposition(IncidentUpdate::is_start) == Some(*position)
         && let Some(current) = incident.latest_problem.clone()
         && let Some(start) = Arc::make_mut(incident).updates.get_mut(*position)
     {
         let FleetEvent { kind, current, reason, cause, last_problem, missed, .. } = current;
-        start.event = Some(FleetEvent {
+        start.event = FleetEvent {
             kind,
             current,
             reason,
             cause,
             last_problem,
             missed,
-            ..start.event().clone()
-        });
+            ..start.event.clone()
+        };
     }
     notice
 }
@@ -154,7 +155,7 @@ fn members_by_page<'a>(
 
             let members = pages.entry(key).or_default();
             members.has_unacknowledged |= incident.acknowledgement().is_none();
-            if pager.has_accepted(update) && incident.calm_since().is_none() {
+            if pager.has_accepted(update) && incident.calm_since.is_none() {
                 members.shown.insert(incident.id, Notice::Update(Arc::clone(incident), position));
             }
         }

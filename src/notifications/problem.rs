@@ -1,10 +1,11 @@
 //! The name of each problem, and what an operator should do about it.
 
-use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind, Incident};
+use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::LogTime;
 use muster_state::fleet::health::conditions;
-use muster_state::incidents::{IncidentExt as _, silent_since};
+use muster_state::incidents::Incident;
+use muster_state::incidents::silent_since;
 use muster_state::monitoring::sentences::{CUT_OFF, event_sentence, silent_sender_note};
 use muster_state::texts::format_seconds;
 use muster_state::time::DurationExt as _;
@@ -226,7 +227,7 @@ impl ProblemDescription {
 
     /// Whether the incident is only open because its cluster is not stable yet.
     pub fn works_again(incident: &Incident) -> bool {
-        incident.is_open() && incident.is_about_cluster() && incident.calm_since().is_some()
+        incident.is_open() && incident.is_about_cluster() && incident.calm_since.is_some()
     }
 
     /// Describes the current problem of an incident.
@@ -238,8 +239,8 @@ impl ProblemDescription {
     /// the silence until `now`, not until the event.
     pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
         // Heartbeats may have arrived since the incident opened.
-        let absence = now - incident.last_seen().max(silent_since(problem)).unwrap_or(now);
-        let is_silent = incident.is_open() && incident.last_seen().is_some();
+        let absence = now - incident.last_seen.max(silent_since(problem)).unwrap_or(now);
+        let is_silent = incident.is_open() && incident.last_seen.is_some();
         let is_missing_or_lost =
             [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
 
@@ -336,7 +337,7 @@ mod tests {
             (Kind::ReceiverFailing, "a", "HTTP status 500", "muster receiver list"),
         ] {
             let mut incident = incident(1, subject);
-            let event = incident.updates[0].event.as_mut().unwrap();
+            let event = &mut incident.updates[0].event;
             (event.kind, event.reason) = (kind.into(), reason.to_owned());
             assert!(ProblemDescription::next_step(&incident).contains(advice), "{advice}");
         }

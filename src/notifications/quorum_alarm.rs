@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use muster_log::{
-    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate,
-    ReceiverKind, ReceiverRecord, Severity,
+    FleetEvent, FleetEventKind, IncidentChange, IncidentKind, ReceiverKind, ReceiverRecord,
+    Severity,
 };
+use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::monitoring::sentences::CUT_OFF;
 use muster_state::notifications::Route;
 use muster_state::time::DurationExt as _;
@@ -40,8 +41,8 @@ impl QuorumAlarm {
             ..FleetEvent::default()
         };
         let incident = Incident {
-            kind: IncidentKind::Quorum.into(),
-            updates: vec![update(IncidentChange::Opened, event)],
+            kind: IncidentKind::Quorum,
+            updates: vec![IncidentUpdate::new(IncidentChange::Opened, event)],
             ..Incident::default()
         };
         QuorumAlarm { incident: Arc::new(incident) }
@@ -56,7 +57,9 @@ impl QuorumAlarm {
             ..FleetEvent::default()
         };
         let mut alarm = QuorumAlarm::raised(replica, since);
-        Arc::make_mut(&mut alarm.incident).updates.push(update(IncidentChange::Resolved, event));
+        Arc::make_mut(&mut alarm.incident)
+            .updates
+            .push(IncidentUpdate::new(IncidentChange::Resolved, event));
         alarm
     }
 
@@ -86,10 +89,6 @@ impl QuorumAlarm {
             ReceiverKind::Watchdog | ReceiverKind::Unspecified => None,
         }
     }
-}
-
-fn update(change: IncidentChange, event: FleetEvent) -> IncidentUpdate {
-    IncidentUpdate { change: change.into(), event: Some(event), ..IncidentUpdate::default() }
 }
 
 #[cfg(test)]

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use muster_log::{
-    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Label,
-    Severity,
-};
+use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label, Severity};
+use muster_state::LogTime;
+use muster_state::incidents::{Incident, IncidentUpdate};
 
 use super::links::Links;
 use super::message::{NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};
@@ -47,7 +46,7 @@ fn full_message(filler: &str) -> Vec<Notice> {
         let mut incident = incident(id, &subject);
         incident.address = filler.repeat(4);
         incident.labels = vec![Label { key: "a".to_owned(), value: filler.to_owned() }; 32];
-        incident.updates[0].event.as_mut().unwrap().reason = filler.repeat(4);
+        incident.updates[0].event.reason = filler.repeat(4);
         Notice::Update(Arc::new(incident), 0)
     };
     fitting.map(notice).collect()
@@ -66,17 +65,13 @@ pub(super) fn incident(id: u64, subject: &str) -> Incident {
     };
     Incident {
         id,
-        kind: IncidentKind::ClusterUnheard.into(),
+        kind: IncidentKind::ClusterUnheard,
         subject: subject.to_owned(),
         region: "eu".to_owned(),
         address: "grpc://pachd.example:30650".to_owned(),
         labels: vec![Label { key: "team".to_owned(), value: "data".to_owned() }],
-        last_seen_us: 60_000_000,
-        updates: vec![IncidentUpdate {
-            change: IncidentChange::Opened.into(),
-            event: Some(event),
-            ..IncidentUpdate::default()
-        }],
+        last_seen: Some(LogTime::from_seconds(60)),
+        updates: vec![IncidentUpdate::new(IncidentChange::Opened, event)],
         ..Incident::default()
     }
 }

@@ -13,7 +13,8 @@ use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings};
 use muster_replica::receiver_url;
-use muster_state::notifications::{bit_of, name_of, urls_of};
+use muster_state::incidents::ReceiverSet;
+use muster_state::notifications::{name_of, urls_of};
 use muster_state::{LogTime, State, limits};
 use reqwest::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
@@ -249,12 +250,12 @@ impl NotificationSender {
         message: &Message,
         state: &State,
     ) -> Result<(), SendError> {
-        let bit = bit_of(target.receiver);
+        let receiver = ReceiverSet::of(target.receiver);
         let now = wall_clock();
         let alerts: Value = match message {
             Message::Alerts(incidents) => incidents
                 .iter()
-                .flat_map(|it| alerts::of(it, bit, state, &target.origin, now))
+                .flat_map(|it| alerts::of(it, receiver, state, &target.origin, now))
                 .collect(),
             Message::Test(_) => {
                 json!([alerts::sample(&target.origin, now)])

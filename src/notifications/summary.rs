@@ -1,8 +1,8 @@
 //! The title of an incident, and where an operator finds the thing that it is about.
 
-use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_log::{FleetEvent, FleetEventKind as Kind};
 use muster_replica::health::{Concern, INSTALLATION, PUBLIC_ADDRESS, RecordedProblem};
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::CUT_OFF;
 
 use crate::problem::ProblemDescription;
@@ -106,18 +106,18 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use muster_log::{IncidentChange, IncidentKind, IncidentUpdate};
+    use muster_log::{IncidentChange, IncidentKind};
     use muster_replica::health::{HealthProblem, ProblemKind};
     use muster_state::events::{all_kinds, kind_name};
+    use muster_state::incidents::IncidentUpdate;
 
     use super::*;
     use crate::message::{Message, Notice};
     use crate::text::Text;
 
     fn incident(kind: IncidentKind, subject: String, event: FleetEvent) -> Incident {
-        let change = IncidentChange::Opened.into();
-        let update = IncidentUpdate { change, event: Some(event), ..IncidentUpdate::default() };
-        Incident { id: 1, kind: kind.into(), subject, updates: vec![update], ..Incident::default() }
+        let update = IncidentUpdate::new(IncidentChange::Opened, event);
+        Incident { id: 1, kind, subject, updates: vec![update], ..Incident::default() }
     }
 
     fn every_incident() -> Vec<Incident> {
@@ -184,11 +184,13 @@ mod tests {
             let runbook = ProblemDescription::of_incident(&incident).runbook;
             assert_eq!(muster_manual::find(&runbook.name()).unwrap().heading, runbook.title());
 
-            incident.updates[0].addressed = 1;
+            let receiver = muster_log::ReceiverRecord { slot: 1, ..Default::default() };
+            let receivers = muster_state::incidents::ReceiverSet::of(&receiver);
+            incident.updates[0].addressed = receivers;
             let state = muster_state::State::default();
             let alerts = crate::alerts::of(
                 &incident,
-                1,
+                receivers,
                 &state,
                 &origin,
                 muster_state::LogTime::from_micros(1),

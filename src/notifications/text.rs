@@ -7,10 +7,10 @@
 use std::cmp::Reverse;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind};
+use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
 use muster_state::LogTime;
 use muster_state::events::{kind_name, severity_name};
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
 
@@ -149,7 +149,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
 
     let severity = severity_name(incident.severity());
     let last_worked = match incident.last_worked() {
-        Some(time) if incident.kind() == IncidentKind::ClusterUnheard => {
+        Some(time) if incident.kind == IncidentKind::ClusterUnheard => {
             format!(", last worked {}", format_time(time.as_micros()))
         }
         Some(_) | None => String::new(),
@@ -310,7 +310,7 @@ fn problem_title(notice: &Notice) -> String {
 /// Muster itself has its title as the heading, which names its subject.
 fn has_own_heading(notice: &Notice) -> bool {
     notice.incident().is_some_and(|incident| {
-        !incident.is_about_cluster() && incident.kind() != IncidentKind::RegionDisrupted
+        !incident.is_about_cluster() && incident.kind != IncidentKind::RegionDisrupted
     })
 }
 
@@ -387,15 +387,14 @@ mod tests {
     use std::sync::Arc;
 
     use expect_test::expect;
-    use muster_log::{Incident, IncidentUpdate, Severity};
+    use muster_log::Severity;
+    use muster_state::incidents::{Incident, IncidentUpdate};
 
     use super::*;
     use crate::samples::{incident, lost};
 
     fn updated(mut incident: Incident, change: IncidentChange, event: FleetEvent) -> Arc<Incident> {
-        let update =
-            IncidentUpdate { change: change.into(), event: Some(event), ..Default::default() };
-        incident.updates.push(update);
+        incident.updates.push(IncidentUpdate::new(change, event));
         Arc::new(incident)
     }
 
@@ -410,8 +409,8 @@ mod tests {
         severity: Severity,
         subject: &str,
     ) -> Notice {
-        let mut incident = Incident { kind: kind.into(), ..incident(1, subject) };
-        let event = incident.updates[0].event.as_mut().unwrap();
+        let mut incident = Incident { kind, ..incident(1, subject) };
+        let event = &mut incident.updates[0].event;
         (event.kind, event.severity) = (problem.into(), severity.into());
         Notice::Update(Arc::new(incident), 0)
     }
@@ -476,7 +475,7 @@ mod tests {
     #[test]
     fn the_acknowledgement_of_an_outage_names_its_component() {
         let mut outage = incident(1, "a");
-        let problem = outage.updates.last_mut().unwrap().event.as_mut().unwrap();
+        let problem = &mut outage.updates.last_mut().unwrap().event;
         problem.reason = "connection refused".to_owned();
         let event = FleetEvent {
             kind: FleetEventKind::IncidentAcknowledged.into(),

@@ -48,7 +48,7 @@ impl NameHistory {
     }
 }
 
-pub(super) async fn watch(server: &'static ServerContext) {
+pub(super) async fn watch(server: &'static ServerContext) -> ! {
     let mut history = NameHistory::default();
     loop {
         let host = recorded_host(server).unwrap_or_default();

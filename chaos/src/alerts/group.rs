@@ -12,7 +12,6 @@ use muster_log::{
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_notifications::dispatcher::{Dispatcher, Plan};
 use muster_notifications::message::{Message, SendError};
-use muster_state::incidents::IncidentExt as _;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level, limits};
 use prost_types::Timestamp;
@@ -260,7 +259,7 @@ impl<'a> Group<'a> {
     /// The keys of the pages of all disruptions so far.
     pub(super) fn disruption_pages(&self) -> Vec<String> {
         let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
-        let disruptions = self.state.incidents().iter().filter(|it| kinds.contains(&it.kind()));
+        let disruptions = self.state.incidents().iter().filter(|it| kinds.contains(&it.kind));
         disruptions.filter_map(|it| Some(it.updates.first()?.page.clone())).collect()
     }
 

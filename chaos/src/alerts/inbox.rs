@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{Incident, IncidentChange, IncidentKind};
+use muster_log::{IncidentChange, IncidentKind};
 use muster_notifications::message::{Message, Notice, PageAction};
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::Incident;
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
@@ -65,7 +65,7 @@ impl Inbox {
             .filter_map(Notice::incident)
             .filter(|incident| !alert.incidents.contains(&incident.id));
         let was_acknowledged = |incident: &Incident| {
-            incident.updates.iter().any(|update| update.change() == IncidentChange::Acknowledged)
+            incident.updates.iter().any(|update| update.change == IncidentChange::Acknowledged)
         };
         new.find(|incident| incident.is_open() && !was_acknowledged(incident))
             .map(|incident| incident.id)
@@ -139,7 +139,7 @@ impl Alert {
     fn start(&mut self, notice: &Notice) {
         self.incidents.insert(notice.event().incident);
         self.starts.insert(notice.event().sequence);
-        let unheard = notice.incident().filter(|it| it.kind() == IncidentKind::ClusterUnheard);
+        let unheard = notice.incident().filter(|it| it.kind == IncidentKind::ClusterUnheard);
         self.clusters.extend(unheard.map(|it| it.subject.clone()));
     }
 }

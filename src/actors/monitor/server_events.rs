@@ -7,7 +7,6 @@ use muster_log::{FleetEventKind, Internal, RecordServerEvent, Severity};
 use muster_replica::health::Check;
 use muster_replica::{CallError, Replica};
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
 use muster_state::monitoring::muster_health::server_events::server_incident;
 

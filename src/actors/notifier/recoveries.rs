@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use muster_log::{IncidentKind, ReceiverKind, ReceiverRecord};
-use muster_state::incidents::IncidentExt as _;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
 
@@ -164,7 +163,7 @@ fn ignores_needless_resolutions(receiver: &ReceiverRecord) -> bool {
 mod tests {
     use super::*;
 
-    const ALERT_DELAY: Duration = Duration::from_secs(60);
+    const ALERT_DELAY: Duration = Duration::from_mins(1);
 
     fn at(seconds: u64) -> LogTime {
         LogTime::from_seconds(seconds)

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use muster_log::{FleetEventKind, Incident, ReceiverKind};
+use muster_log::{FleetEventKind, ReceiverKind};
 use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::Summary;
 use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
@@ -12,7 +12,7 @@ use muster_state::State;
 use muster_state::events::severity_name;
 use muster_state::fleet::OWN_ID;
 use muster_state::fleet::tiers::resembles_production;
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::Incident;
 use muster_state::notifications::Route;
 use muster_views::group_health::findings;
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use muster_actors::context::ServerContext;
 use muster_base::net::error_reason::ErrorReason;
 use muster_log::{
-    AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentKind, IncidentUpdate,
-    ReceiverRecord, Severity,
+    AcknowledgeIncidents, FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity,
 };
 use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
@@ -25,10 +24,10 @@ use muster_replica::status::required;
 use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::timeline::Liveness;
-use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
+use muster_state::incidents::ReceiverSet;
+use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::level::Feature;
 use muster_state::monitoring::sentences::downtime_cause;
-use muster_state::notifications::bit_of;
 use muster_state::{LogTime, State};
 use muster_views::shell::quote;
 use tonic::{Request, Response, Status};
@@ -158,7 +157,7 @@ fn position(incident: &Incident) -> String {
     );
     // Below feature level 3, there are no IDs.
     if incident.id == 0 {
-        position.extend([incident.kind().as_str_name(), incident.subject.as_str()]);
+        position.extend([incident.kind.as_str_name(), incident.subject.as_str()]);
     }
     position
 }
@@ -251,7 +250,7 @@ fn incident_message(
         last_seen: incident.last_worked().and_then(LogTime::to_proto),
         outage_seconds: incident
             .resolution()
-            .filter(|_| incident.kind() == IncidentKind::ClusterUnheard)
+            .filter(|_| incident.kind == IncidentKind::ClusterUnheard)
             .map(|end| end.duration().as_secs()),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
@@ -299,7 +298,7 @@ fn page_and_command(about: &About) -> (String, String) {
 fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimelineEntry> {
     let updates = incident.updates.iter();
     let mut entries: Vec<_> =
-        updates.map(|it| (it.event().time(), timeline_entry(incident, it))).collect();
+        updates.map(|it| (it.event.time(), timeline_entry(incident, it))).collect();
 
     let resolved = incident.resolution().map_or(LogTime::MAX, FleetEvent::time);
     let mut add = |time: LogTime, change: &str, kind: FleetEventKind, text: &str| {
@@ -318,7 +317,7 @@ fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimel
             .push((time, IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }));
     };
 
-    let cluster = cluster.filter(|_| incident.kind() == IncidentKind::ClusterUnheard);
+    let cluster = cluster.filter(|_| incident.kind == IncidentKind::ClusterUnheard);
     for periods in cluster.into_iter().flat_map(|it| it.health.timeline().outages()) {
         let Some(first) = periods.iter().find(|it| Liveness::of(it) != Liveness::Excused) else {
             continue;
@@ -344,28 +343,28 @@ fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimel
 }
 
 fn timeline_entry(incident: &Incident, update: &IncidentUpdate) -> IncidentTimelineEntry {
-    let change = change_name(update.change());
-    let mut event = event_message(update.event());
-    event.message = ProblemDescription::update_sentence(incident, update.event());
+    let change = change_name(update.change);
+    let mut event = event_message(&update.event);
+    event.message = ProblemDescription::update_sentence(incident, &update.event);
     IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }
 }
 
 /// None if the receiver does not get the incident.
 fn delivery(incident: &Incident, receiver: &ReceiverRecord) -> Option<IncidentDelivery> {
-    let bit = bit_of(receiver);
+    let own = ReceiverSet::of(receiver);
     let settings = receiver.settings.as_ref()?;
-    if incident.audience() & bit == 0 {
+    if !incident.audience().overlaps(own) {
         return None;
     }
 
     let mut delivery =
         IncidentDelivery { receiver: settings.name.clone(), ..IncidentDelivery::default() };
     for update in &incident.updates {
-        delivery.delivered += u64::from(update.addressed & !update.pending & bit != 0);
-        delivery.waiting += u64::from(update.pending & bit != 0);
+        delivery.delivered += u64::from(update.notified().overlaps(own));
+        delivery.waiting += u64::from(update.pending.overlaps(own));
     }
     if delivery.waiting > 0 {
-        let is_own = |event: u64| incident.updates.iter().any(|it| it.event().sequence == event);
+        let is_own = |event: u64| incident.updates.iter().any(|it| it.event.sequence == event);
         let own_errors = receiver.failed.iter().filter(|it| is_own(it.event)).map(|it| &it.error);
         let mut errors = own_errors.chain(receiver.results.iter().map(|it| &it.error));
         delivery.error = errors.find(|it| !it.is_empty()).cloned().unwrap_or_default();
@@ -386,9 +385,8 @@ mod tests {
             time_us: id,
             ..FleetEvent::default()
         };
-        let change = IncidentChange::Opened.into();
-        let update = IncidentUpdate { change, event: Some(event), ..IncidentUpdate::default() };
-        let kind = IncidentKind::ClusterUnheard.into();
+        let update = IncidentUpdate::new(IncidentChange::Opened, event);
+        let kind = IncidentKind::ClusterUnheard;
         Arc::new(Incident { id, kind, updates: vec![update], ..Incident::default() })
     }
 
@@ -421,7 +419,7 @@ mod tests {
     #[test]
     fn pages_list_a_disruption_first_and_lose_nothing_when_an_incident_goes() {
         let mut incidents: Vec<_> = (1..=5).map(|id| lost(id, Severity::Critical)).collect();
-        Arc::make_mut(&mut incidents[4]).set_kind(IncidentKind::RegionDisrupted);
+        Arc::make_mut(&mut incidents[4]).kind = IncidentKind::RegionDisrupted;
         let mut request = ListIncidentsRequest { limit: 2, ..Default::default() };
         for expected in [&[5, 1][..], &[2, 3], &[4]] {
             let page = most_severe(

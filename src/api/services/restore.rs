@@ -113,10 +113,10 @@ fn add_registered_clusters(state: &State, status: &mut RestoreStatus) {
             status.heard_clusters += 1;
         }
         if restored.is_some() && state.agents().has_wrong_client_secret(id) {
-            status.newer_secrets.push(id.to_string());
+            status.newer_secrets.push(id.to_owned());
         }
         if matches!(state.agents().agent_policies(id), AgentPolicies::Newer(_)) {
-            status.newer_policies.push(id.to_string());
+            status.newer_policies.push(id.to_owned());
         }
     }
 }

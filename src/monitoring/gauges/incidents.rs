@@ -8,7 +8,6 @@ use muster_log::Severity;
 use muster_notifications::problem::ProblemDescription;
 use muster_state::State;
 use muster_state::events::severity_name;
-use muster_state::incidents::IncidentExt as _;
 
 /// Sets all series that can exist, so that each one returns to zero.
 pub(super) fn publish_incidents(state: &State) {

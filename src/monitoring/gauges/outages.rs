@@ -2,10 +2,10 @@
 //! cluster is in one series until it ends, so that the alert rules need not decide anything.
 
 use metrics::gauge;
-use muster_log::{FleetEventKind, Incident, IncidentKind};
+use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::State;
 use muster_state::events::severity_name;
-use muster_state::incidents::{IncidentExt as _, UpdateExt};
+use muster_state::incidents::Incident;
 use muster_types::component::Component;
 
 use super::state_label;
@@ -56,7 +56,7 @@ pub(super) fn publish_disruptions(state: &State) {
 fn blamed_component(incident: &Incident) -> Option<Component> {
     let news = incident.updates.iter().rev().filter(|update| update.has_new_trouble);
     let starts = incident.updates.iter().filter(|update| update.is_start());
-    let events = news.chain(starts).map(UpdateExt::event);
+    let events = news.chain(starts).map(|update| &update.event);
     events
         .chain([incident.current_problem()])
         .find_map(|event| Component::of_problem(&event.reason))

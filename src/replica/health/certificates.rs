@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use muster_log::{IncidentKind, RecordServerEvent, Severity};
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::muster_health::certificates::{Renewal, due_report};
 use tokio::time::Instant;
 

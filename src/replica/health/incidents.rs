@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use muster_log::{IncidentKind, LastingProblem, RecordProblems, Severity};
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
 use tokio::time::Instant;
 
 use super::rule::Alarm;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use muster_log::{Incident, IncidentKind};
-use muster_state::incidents::IncidentExt as _;
+use muster_log::IncidentKind;
+use muster_state::incidents::Incident;
 use muster_text::escape::escape_line;
 
 use super::ProblemKind;
@@ -36,7 +36,7 @@ impl RecordedProblem<'_> {
     /// The inverse of [`HealthProblem::subject`]. `None` for other incidents, and for the problems of a
     /// newer release.
     pub fn of(incident: &Incident) -> Option<RecordedProblem<'_>> {
-        if incident.kind() != IncidentKind::ReplicaProblem {
+        if incident.kind != IncidentKind::ReplicaProblem {
             return None;
         }
         let kind = ProblemKind::with_label(&incident.problem().current)?;

@@ -3,14 +3,16 @@
 //! The *end* of an incident is the event that resolves it. A *closure* is an end although the
 //! problem may persist, such as when the cluster is muted. `pages` explains what a page is.
 
+use super::ReceiverSet;
+use super::{Incident, IncidentUpdate};
 use muster_hooks::mutant;
 use muster_log::{
-    AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
-    IncidentUpdate, Label, Rejection, RejectionKind, Severity,
+    AcknowledgeIncidents, FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label,
+    Rejection, RejectionKind, Severity,
 };
 use muster_types::component::Component;
 
-use super::{IncidentExt as _, IncidentHandler, UpdateExt as _};
+use super::IncidentHandler;
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
@@ -80,8 +82,8 @@ impl IncidentHandler<'_> {
                 Some(own) if !has_new_trouble => own.to_owned(),
                 Some(_) | None => shared_page.unwrap_or_default(),
             };
-        let update = IncidentUpdate { page, has_new_trouble, ..update_of(change) };
-        self.add_update(id, update, event);
+        let update = IncidentUpdate { page, has_new_trouble, ..IncidentUpdate::new(change, event) };
+        self.add_update(id, update);
         if let Some(inherited) = inherited {
             self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
@@ -133,7 +135,7 @@ impl IncidentHandler<'_> {
         let previous = self.incidents.of_subject(kind, &problem.subject).next_back()?;
         let is_still_unheard = kind == IncidentKind::ClusterUnheard
             && !previous.is_open()
-            && previous.last_seen() == self.arrivals.last_seen(cluster).known()
+            && previous.last_seen == self.arrivals.last_seen(cluster).known()
             && previous.opened() >= cluster.created_at
             && previous.severity() >= problem.severity()
             && has_trouble(previous, &problem.reason);
@@ -151,19 +153,17 @@ impl IncidentHandler<'_> {
             principal: principal.to_owned(),
             ..general_event(FleetEventKind::IncidentAcknowledged, incident, note)
         };
-        self.add_update(id, update_of(IncidentChange::Acknowledged), event);
+        self.add_update(id, IncidentUpdate::new(IncidentChange::Acknowledged, event));
     }
 
     /// Resolves the open incident of a subject, if there is one.
     pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
         if end.duration().is_zero() {
-            end.set_duration(
-                self.entry.time - incident.outage_start().unwrap_or(incident.opened()),
-            );
+            end.set_duration(self.entry.time - incident.outage_start.unwrap_or(incident.opened()));
         }
         end.set_severity(Severity::Info);
-        self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
+        self.add_update(incident.id, IncidentUpdate::new(IncidentChange::Resolved, end));
     }
 
     /// Takes all current `problems` of a kind. Raises each of them, and resolves the open incidents
@@ -186,31 +186,30 @@ impl IncidentHandler<'_> {
     }
 
     /// Records the event, and addresses it to all receivers of the earlier updates.
-    fn add_update(&mut self, id: u64, update: IncidentUpdate, event: FleetEvent) {
-        let event =
-            self.events.append(self.entry, FleetEvent { incident: id, ..event }).as_ref().clone();
+    fn add_update(&mut self, id: u64, mut update: IncidentUpdate) {
+        let event = FleetEvent { incident: id, ..update.event };
+        update.event = self.events.append(self.entry, event).as_ref().clone();
         let Some(incident) = self.incidents.get(id) else { return };
 
-        let change = update.change();
-        let audience = incident.audience();
-        let mut update = IncidentUpdate { addressed: audience, pending: audience, ..update };
+        let change = update.change;
+        update.addressed = incident.audience();
+        update.pending = update.addressed;
         if update.is_start() && update.page.is_empty() {
             update.page = if incident.is_about_cluster() {
-                self.cluster_page(&event)
+                self.cluster_page(&update.event)
             } else {
-                event_id(&event)
+                event_id(&update.event)
             };
         }
         update.has_page_label = update.is_start() && self.entry.has(Feature::PageLabels);
         if mutant!(EndUnsent) && change == IncidentChange::Resolved {
-            update.pending = 0;
+            update.pending = ReceiverSet::default();
         }
-        update.event = Some(event);
 
         self.incidents.change(id, |incident| {
             // A new note replaces the previous one, so that the number of updates is limited.
             if change == IncidentChange::Acknowledged {
-                incident.updates.pop_if(|last| last.change() == IncidentChange::Acknowledged);
+                incident.updates.pop_if(|last| last.change == IncidentChange::Acknowledged);
             }
             if update.is_start() {
                 incident.latest_problem = None;
@@ -228,10 +227,6 @@ impl IncidentHandler<'_> {
     }
 }
 
-fn update_of(change: IncidentChange) -> IncidentUpdate {
-    IncidentUpdate { change: change.into(), ..IncidentUpdate::default() }
-}
-
 /// Whether an incident was about the component of this problem. Without a problem, or for an
 /// incident of an earlier feature level, that is assumed.
 fn has_trouble(incident: &Incident, problem: &str) -> bool {
@@ -243,7 +238,7 @@ fn has_trouble(incident: &Incident, problem: &str) -> bool {
 /// The current page of an incident, if it has this severity. Only a new severity needs a new page.
 fn page_with_severity(incident: &Incident, severity: i32) -> Option<&str> {
     let start = incident.updates.iter().rfind(|update| update.is_start())?;
-    (start.event().severity == severity).then_some(start.page.as_str())
+    (start.event.severity == severity).then_some(start.page.as_str())
 }
 
 /// An incident without an ID and updates.
@@ -254,9 +249,9 @@ pub(crate) fn new_incident(
     cluster: Option<&Cluster>,
     arrivals: &ArrivalTable,
 ) -> Incident {
+    let last_seen = cluster.and_then(|cluster| arrivals.last_seen(cluster).known());
     let mut incident =
-        Incident { kind: kind.into(), subject: subject.to_owned(), ..Incident::default() }
-            .with_last_seen(cluster.map(|cluster| arrivals.last_seen(cluster)));
+        Incident { kind, subject: subject.to_owned(), last_seen, ..Incident::default() };
     if let Some(cluster) = cluster {
         describe_cluster(&mut incident, cluster);
     }

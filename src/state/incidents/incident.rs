@@ -1,20 +1,75 @@
-//! Methods for the protobuf messages `Incident` and `IncidentUpdate`. An incident stores no status:
-//! its severity, acknowledgement and resolution are derived from its updates.
-//!
-//! Each receiver of notifications has one bit, so `addressed` and `pending` are masks of receivers,
-//! and `progress.receiver` is a single bit. `progress.accepted` is a mask of that receiver's
-//! *recipients*: an e-mail receiver has one for each address, and any other receiver has just one.
+//! An incident and its updates. An incident stores no status: its severity, acknowledgement and
+//! resolution are derived from its updates.
 
 use std::sync::LazyLock;
 
-use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentUpdate, Severity};
+use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label, Severity};
 
-use super::CLUSTER_KINDS;
+use super::{CLUSTER_KINDS, ReceiverSet};
 use crate::selector;
 use crate::time::LogTime;
 
-/// Stands in for the event that a damaged record lacks.
+/// Stands in for the opening that a damaged record lacks.
 static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Incident {
+    /// Starts at 1. An incident that is not stored has 0.
+    pub id: u64,
+    pub kind: IncidentKind,
+    /// The cluster ID, region, replica, certificate or receiver. A problem of the whole group has none.
+    pub subject: String,
+    /// This field and the next four are as of the opening.
+    pub region: String,
+    pub address: String,
+    /// Ordered by key.
+    pub labels: Vec<Label>,
+    /// The keys of the labels, and `region`, whose values come only from the agent.
+    pub reported_labels: Vec<String>,
+    /// The last heartbeat of the cluster while it worked.
+    pub last_seen: Option<LogTime>,
+    pub outage_start: Option<LogTime>,
+    /// Since when the problem is absent, while the incident stays open.
+    pub calm_since: Option<LogTime>,
+    /// Oldest first. The first one is the opening.
+    pub updates: Vec<IncidentUpdate>,
+    /// How many earlier incidents with the same problem it replaces, because too many waited for a receiver.
+    pub merged: u64,
+    /// The troubles of the cluster about which the receivers know.
+    pub troubles: Vec<String>,
+    /// The current problem, if it has changed since the last start without notifying anybody.
+    pub latest_problem: Option<FleetEvent>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct IncidentUpdate {
+    pub change: IncidentChange,
+    /// A copy, because the event log deletes old events.
+    pub event: FleetEvent,
+    pub addressed: ReceiverSet,
+    /// Those of the addressed receivers that have not got the update yet.
+    pub pending: ReceiverSet,
+    /// The key of the page of an opening or an escalation.
+    pub page: String,
+    /// Only for the receivers about which `addressed` and `pending` do not say everything.
+    pub progress: Vec<UpdateProgress>,
+    /// Earlier acknowledgements do not cover a new trouble.
+    pub has_new_trouble: bool,
+    /// Alerts of earlier feature levels keep their labels at Alertmanager, or they would never end.
+    pub has_page_label: bool,
+}
+
+/// How far an update has got at one receiver.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UpdateProgress {
+    pub(super) receiver: ReceiverSet,
+    /// One bit for each recipient. An e-mail receiver has one for each address, and any other just one.
+    pub(super) accepted: u64,
+    /// The recipients that have refused the update permanently.
+    pub(super) skipped: u64,
+    /// Replaces the shared page for a receiver that was addressed later.
+    pub(super) page: Option<String>,
+}
 
 /// Since when a cluster has sent no heartbeats, if that is the `problem`.
 pub fn silent_since(problem: &FleetEvent) -> Option<LogTime> {
@@ -30,31 +85,28 @@ pub fn silent_since(problem: &FleetEvent) -> Option<LogTime> {
     (problem.time() - absence).known()
 }
 
-pub trait UpdateExt {
-    fn event(&self) -> &FleetEvent;
+impl IncidentUpdate {
+    /// An update that is addressed to nobody.
+    pub fn new(change: IncidentChange, event: FleetEvent) -> IncidentUpdate {
+        IncidentUpdate { change, event, ..IncidentUpdate::default() }
+    }
 
     /// Whether the update is an opening or an escalation.
-    fn is_start(&self) -> bool;
+    pub fn is_start(&self) -> bool {
+        matches!(self.change, IncidentChange::Opened | IncidentChange::Escalated)
+    }
+
+    /// The receivers that have accepted or skipped the update.
+    pub fn notified(&self) -> ReceiverSet {
+        self.addressed.without(self.pending)
+    }
 
     /// Whether a receiver, or one of its recipients, has accepted the update.
-    fn has_reached_anybody(&self) -> bool;
-}
-
-impl UpdateExt for IncidentUpdate {
-    fn event(&self) -> &FleetEvent {
-        self.event.as_ref().unwrap_or(&NO_EVENT)
-    }
-
-    fn is_start(&self) -> bool {
-        matches!(self.change(), IncidentChange::Opened | IncidentChange::Escalated)
-    }
-
-    fn has_reached_anybody(&self) -> bool {
-        // A receiver that is no longer pending has accepted or skipped the update. Skipping leaves
-        // a record in `progress`, so a receiver without such a record has accepted the update.
-        let with_progress = self.progress.iter().fold(0, |bits, progress| bits | progress.receiver);
-        let fully_accepted = self.addressed & !self.pending & !with_progress;
-        fully_accepted != 0 || self.progress.iter().any(|progress| progress.accepted != 0)
+    pub fn has_reached_anybody(&self) -> bool {
+        // Skipping leaves a record in `progress`, so a notified receiver without one has accepted.
+        let with_progress = self.progress.iter().map(|progress| progress.receiver).collect();
+        !self.notified().without(with_progress).is_empty()
+            || self.progress.iter().any(|progress| progress.accepted != 0)
     }
 }
 
@@ -62,89 +114,59 @@ fn non_empty(text: &str) -> Option<&str> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-pub trait IncidentExt {
+impl Incident {
     /// The event of the last escalation, or of the opening.
-    fn problem(&self) -> &FleetEvent;
-
-    /// As [`IncidentExt::problem`], with later changes that have notified nobody.
-    fn current_problem(&self) -> &FleetEvent;
-
-    /// The severity of an incident never decreases: a lower one opens a new incident.
-    fn severity(&self) -> Severity {
-        self.problem().severity()
+    pub fn problem(&self) -> &FleetEvent {
+        self.updates.iter().rfind(|it| it.is_start()).map_or(&NO_EVENT, |it| &it.event)
     }
 
-    fn opened(&self) -> LogTime;
-
-    /// The last good heartbeat before the incident of a cluster.
-    fn last_worked(&self) -> Option<LogTime>;
-
-    /// The last acknowledgement, unless the severity has increased or a new trouble has appeared since.
-    fn acknowledgement(&self) -> Option<&FleetEvent>;
-
-    fn resolution(&self) -> Option<&FleetEvent>;
-
-    fn is_open(&self) -> bool {
-        self.resolution().is_none()
-    }
-
-    fn is_about_cluster(&self) -> bool;
-
-    /// The value that a label or `region` had at the opening. `tier` has its value at the last start.
-    fn label(&self, key: &str) -> Option<&str>;
-
-    /// The bits of the receivers to which any update is addressed.
-    fn audience(&self) -> u64;
-
-    /// The bits of the receivers that have not got all their updates.
-    fn pending(&self) -> u64;
-
-    /// The bits of the receivers that have accepted or skipped at least one update.
-    fn notified(&self) -> u64;
-}
-
-impl IncidentExt for Incident {
-    fn problem(&self) -> &FleetEvent {
-        self.updates.iter().rfind(|it| it.is_start()).map_or(&NO_EVENT, UpdateExt::event)
-    }
-
-    fn current_problem(&self) -> &FleetEvent {
+    /// As [`Incident::problem`], with later changes that have notified nobody.
+    pub fn current_problem(&self) -> &FleetEvent {
         self.latest_problem.as_ref().unwrap_or_else(|| self.problem())
     }
 
-    fn opened(&self) -> LogTime {
-        self.updates.first().map_or(LogTime::NEVER, |it| it.event().time())
+    /// The severity of an incident never decreases: a lower one opens a new incident.
+    pub fn severity(&self) -> Severity {
+        self.problem().severity()
     }
 
-    fn last_worked(&self) -> Option<LogTime> {
-        self.last_seen().into_iter().chain(self.outage_start()).min()
+    pub fn opened(&self) -> LogTime {
+        self.updates.first().map_or(LogTime::NEVER, |it| it.event.time())
     }
 
-    fn acknowledgement(&self) -> Option<&FleetEvent> {
+    /// The last good heartbeat before the incident of a cluster.
+    pub fn last_worked(&self) -> Option<LogTime> {
+        self.last_seen.into_iter().chain(self.outage_start).min()
+    }
+
+    /// The last acknowledgement, unless the severity has increased or a new trouble has appeared since.
+    pub fn acknowledgement(&self) -> Option<&FleetEvent> {
         let severity = self.severity();
         let reaches_severity =
-            |it: &&IncidentUpdate| it.is_start() && it.event().severity() == severity;
+            |it: &&IncidentUpdate| it.is_start() && it.event.severity() == severity;
         let last_news = self.updates.iter().rposition(|it| it.has_new_trouble).unwrap_or(0);
         let later_updates =
             self.updates.iter().skip(last_news).skip_while(|it| !reaches_severity(it));
         later_updates
-            .filter(|it| it.change() == IncidentChange::Acknowledged)
+            .filter(|it| it.change == IncidentChange::Acknowledged)
             .last()
-            .map(UpdateExt::event)
+            .map(|it| &it.event)
     }
 
-    fn resolution(&self) -> Option<&FleetEvent> {
-        self.updates
-            .last()
-            .filter(|it| it.change() == IncidentChange::Resolved)
-            .map(UpdateExt::event)
+    pub fn resolution(&self) -> Option<&FleetEvent> {
+        self.updates.last().filter(|it| it.change == IncidentChange::Resolved).map(|it| &it.event)
     }
 
-    fn is_about_cluster(&self) -> bool {
-        CLUSTER_KINDS.contains(&self.kind())
+    pub fn is_open(&self) -> bool {
+        self.resolution().is_none()
     }
 
-    fn label(&self, key: &str) -> Option<&str> {
+    pub fn is_about_cluster(&self) -> bool {
+        CLUSTER_KINDS.contains(&self.kind)
+    }
+
+    /// The value that a label or `region` had at the opening. `tier` has its value at the last start.
+    pub fn label(&self, key: &str) -> Option<&str> {
         match key {
             selector::REGION => non_empty(&self.region),
             selector::TIER => non_empty(&self.problem().tier),
@@ -152,15 +174,18 @@ impl IncidentExt for Incident {
         }
     }
 
-    fn audience(&self) -> u64 {
-        self.updates.iter().fold(0, |bits, it| bits | it.addressed)
+    /// The receivers to which any update is addressed.
+    pub fn audience(&self) -> ReceiverSet {
+        self.updates.iter().map(|it| it.addressed).collect()
     }
 
-    fn pending(&self) -> u64 {
-        self.updates.iter().fold(0, |bits, it| bits | it.pending)
+    /// The receivers that have not got all their updates.
+    pub fn pending(&self) -> ReceiverSet {
+        self.updates.iter().map(|it| it.pending).collect()
     }
 
-    fn notified(&self) -> u64 {
-        self.updates.iter().fold(0, |bits, it| bits | (it.addressed & !it.pending))
+    /// The receivers that have accepted or skipped at least one update.
+    pub fn notified(&self) -> ReceiverSet {
+        self.updates.iter().map(IncidentUpdate::notified).collect()
     }
 }

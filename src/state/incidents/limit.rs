@@ -6,9 +6,11 @@
 
 use std::sync::Arc;
 
-use muster_log::{Incident, IncidentKind};
+use super::Incident;
+use super::ReceiverSet;
+use muster_log::IncidentKind;
 
-use super::{IncidentExt as _, Incidents};
+use super::Incidents;
 use crate::limits;
 
 impl Incidents {
@@ -25,7 +27,7 @@ impl Incidents {
                 return;
             }
 
-            if let Some(delivered) = all.iter().find(|it| it.pending() == 0) {
+            if let Some(delivered) = all.iter().find(|it| it.pending().is_empty()) {
                 self.remove(delivered.id);
             } else if let Some((repetition, later)) = find_repetition(&all) {
                 self.change(later.id, |it| it.merged += repetition.merged + 1);
@@ -50,14 +52,15 @@ fn find_repetition(incidents: &[Arc<Incident>]) -> Option<(&Incident, &Incident)
 
         // The start of a receiver's next incident may be in transit. A receiver that gets a start
         // must also get the end, so neither such an incident nor a partly sent one is merged.
-        let is_next_of_a_receiver = pending & !waiting_receivers(earlier) != 0;
-        let is_partly_sent = incident.notified() & pending != 0;
+        let is_next_of_a_receiver = !pending.without(waiting_receivers(earlier)).is_empty();
+        let is_partly_sent = incident.notified().overlaps(pending);
         if is_next_of_a_receiver || is_partly_sent {
             continue;
         }
 
-        let all_wait_for_later = pending & !waiting_receivers(later.clone()) == 0;
-        if all_wait_for_later && let Some(successor) = later.find(|it| it.pending() & pending != 0)
+        let all_wait_for_later = pending.without(waiting_receivers(later.clone())).is_empty();
+        if all_wait_for_later
+            && let Some(successor) = later.find(|it| it.pending().overlaps(pending))
         {
             return Some((incident.as_ref(), successor.as_ref()));
         }
@@ -65,7 +68,7 @@ fn find_repetition(incidents: &[Arc<Incident>]) -> Option<(&Incident, &Incident)
     None
 }
 
-/// The bits of the receivers that wait for any of these incidents.
-fn waiting_receivers<'a>(incidents: impl Iterator<Item = &'a Arc<Incident>>) -> u64 {
-    incidents.fold(0, |bits, incident| bits | incident.pending())
+/// The receivers that wait for any of these incidents.
+fn waiting_receivers<'a>(incidents: impl Iterator<Item = &'a Arc<Incident>>) -> ReceiverSet {
+    incidents.map(|incident| incident.pending()).collect()
 }

@@ -2,9 +2,8 @@
 //! resolved. Each of these *updates* notes which receivers have not got it yet, so the incidents are
 //! also the queue of notifications: nothing is dropped while a receiver or the leader fails.
 //!
-//! A *start* is an opening or an escalation. Each receiver has one *bit* of a `u64`, so a set of
-//! receivers is a mask. An update has two masks: the receivers to which it is `addressed`, and the
-//! receivers for which it is still `pending`.
+//! A *start* is an opening or an escalation. An update has two sets of receivers: those to which it is
+//! `addressed`, and those for which it is still `pending`.
 //!
 //! The *subject* of an incident is what has the problem, such as a cluster or a region. Its *end* is
 //! the update that resolves it. To *route* an incident is to address it to the matching receivers.
@@ -16,6 +15,8 @@ mod incident;
 mod limit;
 pub(crate) mod pages;
 mod progress;
+mod receiver_set;
+mod records;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +24,16 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet, Vector};
 use muster_log::record::Kind;
 use muster_log::{
-    FleetEvent, FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters,
-    IncidentKind, IncidentRecords, IncidentUpdate, Severity,
+    FleetEvent, FleetEventKind, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
+    IncidentRecords, Severity,
 };
 use muster_system::saturating_cast;
 
 pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
-pub use self::incident::{IncidentExt, UpdateExt, silent_since};
-pub use self::progress::{Recipient, addresses_of, bit_of};
+pub use self::incident::{Incident, IncidentUpdate, UpdateProgress, silent_since};
+pub use self::progress::{Recipient, addresses_of};
+pub use self::receiver_set::ReceiverSet;
 use crate::events::EventLog;
 use crate::fleet::arrivals::ArrivalTable;
 use crate::level::AppliedEntry;
@@ -49,11 +51,6 @@ pub const CLUSTER_KINDS: [IncidentKind; 6] = [
     IncidentKind::ClusterProbeWarning,
 ];
 
-/// Each receiver has one bit of a stored mask.
-type ReceiverBit = u64;
-/// The sum of the bits of several receivers.
-type ReceiverSet = u64;
-
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     all: OrdMap<u64, Arc<Incident>>,
@@ -64,8 +61,8 @@ pub struct Incidents {
     undelivered: OrdSet<u64>,
     /// The incidents that are resolved and delivered, by the time of their end.
     finished: OrdSet<(LogTime, u64)>,
-    /// The number of updates that wait, by the bit of their receiver.
-    waiting: OrdMap<ReceiverBit, u64>,
+    /// The number of updates that wait, by their receiver.
+    waiting: OrdMap<ReceiverSet, u64>,
     last_id: u64,
     /// For each severity, the recent incidents of clusters that may share a page.
     bursts: Vec<IncidentBurst>,
@@ -119,22 +116,22 @@ impl Incidents {
     }
 
     /// The incidents with updates that a receiver has not got yet, oldest first.
-    pub fn undelivered(&self, bit: ReceiverBit) -> impl Iterator<Item = &Arc<Incident>> {
+    pub fn undelivered(&self, receiver: ReceiverSet) -> impl Iterator<Item = &Arc<Incident>> {
         // A receiver that waits for nothing need not search the backlog of other receivers.
-        let candidates = if self.waiting(bit) > 0 { Some(&self.undelivered) } else { None };
+        let candidates = if self.waiting(receiver) > 0 { Some(&self.undelivered) } else { None };
         let ids = candidates.into_iter().flatten();
-        ids.filter_map(|id| self.get(*id)).filter(move |it| it.pending() & bit != 0)
+        ids.filter_map(|id| self.get(*id)).filter(move |it| it.pending().overlaps(receiver))
     }
 
     /// The number of updates that a receiver has not got yet.
-    pub fn waiting(&self, bit: ReceiverBit) -> u64 {
-        self.waiting.get(&bit).copied().unwrap_or(0)
+    pub fn waiting(&self, receiver: ReceiverSet) -> u64 {
+        self.waiting.get(&receiver).copied().unwrap_or(0)
     }
 
     /// The number of incidents whose start a receiver has got, but not their end.
-    pub fn unfinished(&self, bit: ReceiverBit) -> u64 {
-        let ended = self.undelivered(bit).filter(|it| !it.is_open());
-        let started = self.open().chain(ended).filter(|it| it.notified() & bit != 0);
+    pub fn unfinished(&self, receiver: ReceiverSet) -> u64 {
+        let ended = self.undelivered(receiver).filter(|it| !it.is_open());
+        let started = self.open().chain(ended).filter(|it| it.notified().overlaps(receiver));
         saturating_cast::<u64>(started.count())
     }
 
@@ -159,21 +156,21 @@ impl Incidents {
         now: LogTime,
     ) -> Duration {
         let Some(incident) = self.find_open(kind, subject) else { return Duration::ZERO };
-        if let Some(since) = incident.calm_since() {
+        if let Some(since) = incident.calm_since {
             return now - since;
         }
 
         let id = incident.id;
-        self.change(id, |incident| incident.set_calm_since(now));
+        self.change(id, |incident| incident.calm_since = now.known());
         Duration::ZERO
     }
 
     /// Notes that the problem of an open incident is present.
     pub(crate) fn end_calm(&mut self, kind: IncidentKind, subject: &str) {
         let Some(incident) = self.find_open(kind, subject) else { return };
-        if incident.calm_since().is_some() {
+        if incident.calm_since.is_some() {
             let id = incident.id;
-            self.change(id, |incident| incident.set_calm_since(None));
+            self.change(id, |incident| incident.calm_since = None);
         }
     }
 
@@ -189,8 +186,8 @@ impl Incidents {
     /// Notes when the outage of a cluster's open incident began. A relapse belongs to the same outage.
     pub(crate) fn note_outage_start(&mut self, cluster: &str, start: LogTime) {
         let Some(incident) = self.find_open(IncidentKind::ClusterUnheard, cluster) else { return };
-        if incident.outage_start().is_none() && start <= incident.opened() {
-            self.change(incident.id, |incident| incident.set_outage_start(start));
+        if incident.outage_start.is_none() && start <= incident.opened() {
+            self.change(incident.id, |incident| incident.outage_start = start.known());
         }
     }
 
@@ -219,10 +216,10 @@ impl Incidents {
     }
 
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
-    /// Returns the bits of the receivers that are new.
+    /// Returns the receivers that are new.
     pub(crate) fn address(&mut self, id: u64, receivers: ReceiverSet) -> ReceiverSet {
-        let new = self.get(id).map_or(0, |it| receivers & !it.audience());
-        if new != 0 {
+        let new = self.get(id).map(|it| receivers.without(it.audience())).unwrap_or_default();
+        if !new.is_empty() {
             self.queue_from_last_start(id, new);
         }
         new
@@ -230,33 +227,34 @@ impl Incidents {
 
     /// Queues the open and undelivered incidents of a receiver again, after its destination has
     /// changed. Otherwise the new destination would get ends without their starts.
-    pub(crate) fn send_again(&mut self, bit: ReceiverBit) {
-        let open = self.open().filter(|it| it.audience() & bit != 0);
-        let ids = open.chain(self.undelivered(bit)).map(|it| it.id);
+    pub(crate) fn send_again(&mut self, receiver: ReceiverSet) {
+        let open = self.open().filter(|it| it.audience().overlaps(receiver));
+        let ids = open.chain(self.undelivered(receiver)).map(|it| it.id);
         for id in ids.collect::<Vec<_>>() {
-            self.queue_from_last_start(id, bit);
+            self.queue_from_last_start(id, receiver);
         }
     }
 
     /// Makes the last start of an incident, and all later updates, pending for these receivers.
     fn queue_from_last_start(&mut self, id: u64, receivers: ReceiverSet) {
         self.change(id, |incident| {
-            let last_start = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+            let last_start =
+                incident.updates.iter().rposition(IncidentUpdate::is_start).unwrap_or(0);
             for update in incident.updates.iter_mut().skip(last_start) {
                 progress::queue_update(update, receivers);
             }
         });
     }
 
-    /// Frees the bit of a removed receiver.
-    pub(crate) fn forget_receiver(&mut self, bit: ReceiverBit) {
-        let addressed = self.iter().filter(|it| it.audience() & bit != 0).map(|it| it.id);
+    /// Frees the slot of a removed receiver.
+    pub(crate) fn forget_receiver(&mut self, receiver: ReceiverSet) {
+        let addressed = self.iter().filter(|it| it.audience().overlaps(receiver)).map(|it| it.id);
         for id in addressed.collect::<Vec<_>>() {
             self.change(id, |incident| {
                 for update in &mut incident.updates {
-                    update.addressed &= !bit;
-                    update.pending &= !bit;
-                    update.progress.retain(|progress| progress.receiver != bit);
+                    update.addressed = update.addressed.without(receiver);
+                    update.pending = update.pending.without(receiver);
+                    update.progress.retain(|progress| progress.receiver != receiver);
                 }
             });
         }
@@ -275,7 +273,7 @@ impl Incidents {
     }
 
     fn insert(&mut self, incident: Incident) {
-        let subjects = self.by_subject.entry(incident.kind()).or_default();
+        let subjects = self.by_subject.entry(incident.kind).or_default();
         let ids = subjects.entry(Arc::from(incident.subject.as_str())).or_default();
         *ids = ids.iter().copied().chain([incident.id]).collect();
         self.index(&incident, Indexing::Add);
@@ -285,7 +283,7 @@ impl Incidents {
     fn remove(&mut self, id: u64) {
         let Some(incident) = self.all.remove(&id) else { return };
         self.index(&incident, Indexing::Remove);
-        let subjects = self.by_subject.entry(incident.kind()).or_default();
+        let subjects = self.by_subject.entry(incident.kind).or_default();
         let Some((subject, ids)) = subjects.remove_with_key(incident.subject.as_str()) else {
             return;
         };
@@ -309,15 +307,15 @@ impl Incidents {
         if incident.is_open() {
             indexing.apply(&mut self.open, incident.id);
         }
-        if incident.pending() != 0 {
+        if !incident.pending().is_empty() {
             indexing.apply(&mut self.undelivered, incident.id);
         } else if let Some(end) = incident.resolution() {
             indexing.apply(&mut self.finished, (end.time(), incident.id));
         }
 
         for update in &incident.updates {
-            for bit in bits(update.pending) {
-                let count = self.waiting.entry(bit).or_default();
+            for receiver in update.pending.each() {
+                let count = self.waiting.entry(receiver).or_default();
                 *count = match indexing {
                     Indexing::Add => *count + 1,
                     Indexing::Remove => count.saturating_sub(1),
@@ -329,7 +327,7 @@ impl Incidents {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let counters = IncidentCounters { last_id: self.last_id, bursts: self.bursts.clone() };
         let counters = (self.last_id > 0).then_some(Kind::IncidentCounters(counters));
-        let incidents = RecordChunks::of(self.iter().map(|it| it.as_ref().clone()));
+        let incidents = RecordChunks::of(self.iter().map(|it| it.as_ref().clone().into_record()));
         counters
             .into_iter()
             .chain(incidents.map(|incidents| Kind::Incidents(IncidentRecords { incidents })))
@@ -346,7 +344,7 @@ impl Incidents {
             if incident.id <= previous || incident.id > self.last_id {
                 return Err(StateLoadError::OrderWrong("incidents"));
             }
-            self.insert(incident);
+            self.insert(Incident::load(incident));
         }
         Ok(())
     }
@@ -354,20 +352,20 @@ impl Incidents {
     /// Whether the updates are in a possible order, and only for the `receivers` that exist.
     pub(crate) fn is_consistent(&self, receivers: ReceiverSet) -> bool {
         self.iter().all(|incident| {
-            let mut changes = incident.updates.iter().map(IncidentUpdate::change);
+            let mut changes = incident.updates.iter().map(|update| update.change);
             let begins_with_opening = changes.next() == Some(IncidentChange::Opened);
             let has_update_after_end =
                 changes.rev().skip(1).any(|it| it == IncidentChange::Resolved);
             let is_found_as_open =
-                self.find_open(incident.kind(), &incident.subject) == Some(incident);
-            let unknown_receivers = incident.audience() & !receivers;
-            let pending_but_unaddressed = incident.pending() & !incident.audience();
+                self.find_open(incident.kind, &incident.subject) == Some(incident);
+            let unknown_receivers = incident.audience().without(receivers);
+            let pending_but_unaddressed = incident.pending().without(incident.audience());
 
             begins_with_opening
                 && !has_update_after_end
                 && incident.is_open() == is_found_as_open
-                && unknown_receivers == 0
-                && pending_but_unaddressed == 0
+                && unknown_receivers.is_empty()
+                && pending_but_unaddressed.is_empty()
         })
     }
 }
@@ -386,11 +384,6 @@ impl Indexing {
             Indexing::Remove => set.remove(&item),
         };
     }
-}
-
-/// Each bit of a set, as a mask of its own.
-fn bits(set: u64) -> impl Iterator<Item = u64> {
-    (0..u64::BITS).map(|slot| 1 << slot).filter(move |bit| set & bit != 0)
 }
 
 /// Opens, escalates, acknowledges and resolves incidents.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use muster_log::{FleetEvent, IncidentBurst, IncidentKind};
 
 use super::progress::{progress_mut, queue_update};
-use super::{Incidents, UpdateExt as _, bits};
+use super::{Incidents, ReceiverSet};
 use crate::LogTime;
 use crate::events::event_id;
 use crate::time::DurationExt as _;
@@ -69,11 +69,11 @@ impl Incidents {
     /// Sends `pagers` the last start of each relapsed incident again, because somebody may have resolved
     /// its page there. An open page absorbs the repetition. An acknowledgement is not repeated, as it
     /// would silence a new page.
-    pub(crate) fn repeat_relapsed_pages(&mut self, pagers: u64) {
+    pub(crate) fn repeat_relapsed_pages(&mut self, pagers: ReceiverSet) {
         for id in std::mem::take(&mut self.relapsed) {
             self.change(id, |incident| {
                 if let Some(start) = incident.updates.iter_mut().rfind(|it| it.is_start()) {
-                    queue_update(start, start.addressed & pagers);
+                    queue_update(start, start.addressed.intersection(pagers));
                 }
             });
         }
@@ -87,19 +87,19 @@ impl Incidents {
     /// Gives `receivers` a new page for an incident on a shared page, when they are addressed only
     /// after its start. They may have got the shared page already, and would not be notified again.
     /// `index` is the current log entry.
-    pub(crate) fn separate_page(&mut self, id: u64, receivers: u64, index: u64) {
+    pub(crate) fn separate_page(&mut self, id: u64, receivers: ReceiverSet, index: u64) {
         self.change(id, |incident| {
             let start = incident.updates.iter_mut().rfind(|update| update.is_start());
             let Some(start) = start else { return };
             let is_shared = start.page.ends_with(SHARED_SUFFIX);
-            let has_just_started = start.event().index == index;
+            let has_just_started = start.event.index == index;
             if !is_shared || has_just_started {
                 return;
             }
 
             let page = format!("{}-{index}", start.page);
-            for bit in bits(receivers) {
-                progress_mut(start, bit).page.clone_from(&page);
+            for receiver in receivers.each() {
+                progress_mut(start, receiver).page = Some(page.clone());
             }
         });
     }

@@ -4,25 +4,23 @@
 //! An update is pending for a receiver until each recipient has *accepted* it or has *skipped* it,
 //! which means that the recipient has refused it permanently.
 //!
-//! The masks `addressed` and `pending` of an update have one bit for each receiver. The masks
-//! `accepted` and `skipped` in a receiver's progress have one bit for each of its recipients.
+//! The masks `accepted` and `skipped` in a receiver's progress have one bit for each of its recipients.
 //!
 //! A *start* is an opening or an escalation, and the *end* is the resolution. A *page* is an alert
 //! at a paging service, see `pages`.
 
 use std::collections::BTreeSet;
 
-use muster_log::{
-    DeliveredUpdate, Incident, IncidentUpdate, ReceiverKind, ReceiverRecord, UpdateProgress,
-};
+use super::ReceiverSet;
+use super::{Incident, IncidentUpdate, UpdateProgress};
+use muster_log::{DeliveredUpdate, ReceiverKind, ReceiverRecord};
 
-use super::{IncidentExt as _, Incidents, UpdateExt};
+use super::Incidents;
 
 /// One recipient of e-mail, or a whole receiver.
 #[derive(Clone, Copy, Debug)]
 pub struct Recipient {
-    /// The bit of the receiver.
-    pub receiver: u64,
+    pub receiver: ReceiverSet,
     /// The bit of this recipient, or `all` if the value stands for the whole receiver.
     mask: u64,
     /// The bits of all recipients of the receiver.
@@ -45,7 +43,7 @@ impl Recipient {
         let recipient_count = addresses_of(receiver).len().max(1);
         let all = (1 << recipient_count) - 1;
         let mask = position.and_then(|position| 1_u64.checked_shl(position)).unwrap_or(all);
-        Recipient { receiver: bit_of(receiver), mask, all }
+        Recipient { receiver: ReceiverSet::of(receiver), mask, all }
     }
 
     fn progress(self, update: &IncidentUpdate) -> Option<&UpdateProgress> {
@@ -54,7 +52,7 @@ impl Recipient {
 
     pub fn waits_for(self, update: &IncidentUpdate) -> bool {
         let done = self.progress(update).map_or(0, |progress| progress.accepted | progress.skipped);
-        update.pending & self.receiver != 0 && self.mask & !done != 0
+        update.pending.overlaps(self.receiver) && self.mask & !done != 0
     }
 
     pub fn has_skipped(self, update: &IncidentUpdate) -> bool {
@@ -73,7 +71,7 @@ impl Recipient {
         }
 
         // Without a record of progress, either all recipients have accepted the update, or none has.
-        let is_done = update.addressed & !update.pending & self.receiver != 0;
+        let is_done = update.notified().overlaps(self.receiver);
         if is_done { self.all } else { 0 }
     }
 
@@ -84,7 +82,7 @@ impl Recipient {
     fn missing(self, incident: &Incident) -> Option<Missing> {
         let updates = &incident.updates;
         let first = if incident.is_open() {
-            updates.iter().rposition(UpdateExt::is_start)?
+            updates.iter().rposition(IncidentUpdate::is_start)?
         } else {
             updates.len().checked_sub(1)?
         };
@@ -113,7 +111,7 @@ impl Recipient {
         // acknowledgement must follow its start.
         let mut repeated_for = 0;
         for update in incident.updates.iter_mut().skip(missing.first) {
-            if update.addressed & self.receiver == 0 {
+            if !update.addressed.overlaps(self.receiver) {
                 continue;
             }
 
@@ -128,28 +126,26 @@ impl Recipient {
                 progress.accepted = accepted;
                 progress.skipped &= !repeated_for;
                 if needs_new_page {
-                    progress.page = new_page;
+                    progress.page = Some(new_page);
                 }
             });
         }
     }
 
     pub fn has_accepted(self, update: &IncidentUpdate) -> bool {
-        update.addressed & self.receiver != 0
+        update.addressed.overlaps(self.receiver)
             && !self.waits_for(update)
             && !self.has_skipped(update)
     }
 
     /// The key of the page that the recipient gets for an opening or escalation.
     pub fn page(self, update: &IncidentUpdate) -> Option<&str> {
-        if !update.is_start() || update.addressed & self.receiver == 0 {
+        if !update.is_start() || !update.addressed.overlaps(self.receiver) {
             return None;
         }
 
-        match self.progress(update) {
-            Some(progress) if !progress.page.is_empty() => Some(progress.page.as_str()),
-            Some(_) | None => Some(update.page.as_str()),
-        }
+        let own_page = self.progress(update).and_then(|progress| progress.page.as_deref());
+        Some(own_page.unwrap_or(&update.page))
     }
 
     /// Changes the receiver's progress, and notes whether the update still waits for the receiver.
@@ -157,12 +153,12 @@ impl Recipient {
         let progress = progress_mut(update, self.receiver);
         change(progress);
 
-        let needs_record = progress.accepted != self.all || !progress.page.is_empty();
+        let needs_record = progress.accepted != self.all || progress.page.is_some();
         let done = progress.accepted | progress.skipped;
         if done == self.all {
-            update.pending &= !self.receiver;
+            update.pending = update.pending.without(self.receiver);
         } else {
-            update.pending |= self.receiver;
+            update.pending = update.pending.with(self.receiver);
         }
 
         if !needs_record {
@@ -173,10 +169,10 @@ impl Recipient {
 }
 
 /// Makes an update pending for these receivers, also if they have got it before.
-pub(super) fn queue_update(update: &mut IncidentUpdate, receivers: u64) {
-    update.addressed |= receivers;
-    update.pending |= receivers;
-    for progress in update.progress.iter_mut().filter(|it| it.receiver & receivers != 0) {
+pub(super) fn queue_update(update: &mut IncidentUpdate, receivers: ReceiverSet) {
+    update.addressed = update.addressed.with(receivers);
+    update.pending = update.pending.with(receivers);
+    for progress in update.progress.iter_mut().filter(|it| it.receiver.overlaps(receivers)) {
         progress.accepted = 0;
         progress.skipped = 0;
     }
@@ -184,7 +180,10 @@ pub(super) fn queue_update(update: &mut IncidentUpdate, receivers: u64) {
 
 /// Finds or adds the record of a receiver's progress.
 #[expect(clippy::indexing_slicing, reason = "it was just found or added")]
-pub(super) fn progress_mut(update: &mut IncidentUpdate, receiver: u64) -> &mut UpdateProgress {
+pub(super) fn progress_mut(
+    update: &mut IncidentUpdate,
+    receiver: ReceiverSet,
+) -> &mut UpdateProgress {
     let all = &mut update.progress;
     let at = all.iter().position(|progress| progress.receiver == receiver).unwrap_or_else(|| {
         all.push(UpdateProgress { receiver, ..UpdateProgress::default() });
@@ -210,7 +209,7 @@ impl Incidents {
     pub(crate) fn deliver(&mut self, delivered: &DeliveredUpdate, recipient: Recipient) {
         self.change(delivered.incident, |incident| {
             let waiting = incident.updates.iter_mut().filter(|update| recipient.waits_for(update));
-            for update in waiting.filter(|update| update.event().sequence <= delivered.event) {
+            for update in waiting.filter(|update| update.event.sequence <= delivered.event) {
                 recipient.change(update, |progress| {
                     if delivered.is_skipped {
                         progress.skipped |= recipient.mask;
@@ -238,7 +237,7 @@ impl Incidents {
         let repeatable = self.iter().filter(|incident| {
             is_pager
                 || incident.is_open()
-                || self.find_open(incident.kind(), &incident.subject).is_none()
+                || self.find_open(incident.kind, &incident.subject).is_none()
         });
         let due: Vec<_> = repeatable
             .filter_map(|incident| Some((incident.id, recipient.missing(incident)?)))
@@ -273,7 +272,8 @@ impl Incidents {
         for id in with_progress.map(|incident| incident.id).collect::<Vec<_>>() {
             self.change(id, |incident| {
                 // A new recipient needs nothing of an incident that is resolved and delivered.
-                let is_past = !incident.is_open() && incident.pending() & recipient.receiver == 0;
+                let is_past =
+                    !incident.is_open() && !incident.pending().overlaps(recipient.receiver);
                 for update in incident
                     .updates
                     .iter_mut()
@@ -295,9 +295,4 @@ impl Incidents {
 
 pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
     receiver.settings.as_ref().map_or(&[], |settings| &settings.email_to)
-}
-
-/// The bit of a receiver in the updates of incidents; 0 until an incident is routed.
-pub fn bit_of(receiver: &ReceiverRecord) -> u64 {
-    receiver.slot.checked_sub(1).and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
 }

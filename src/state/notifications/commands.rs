@@ -10,11 +10,12 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use super::{UrlForm, bit_of, check, needs_incidents};
+use super::{UrlForm, check, needs_incidents};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::events::severity_name;
+use crate::incidents::ReceiverSet;
 use crate::incidents::addresses_of;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
@@ -206,7 +207,7 @@ fn send_to_new_destination(state: &mut State, receiver: &mut ReceiverRecord) {
     }
     // With a new ID, a message on its way to the previous destination is not recorded.
     receiver.id = state.index;
-    state.incidents.send_again(bit_of(receiver));
+    state.incidents.send_again(ReceiverSet::of(receiver));
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
@@ -242,9 +243,9 @@ impl ReplicatedCommand for RemoveReceiver {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
-        let bit = bit_of(state.receivers.require(&self.name)?);
+        let receiver = ReceiverSet::of(state.receivers.require(&self.name)?);
 
-        state.incidents.forget_receiver(bit);
+        state.incidents.forget_receiver(receiver);
         state.receivers.0.remove(&self.name);
         Ok(())
     }

@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
+use crate::incidents::Incident;
 use muster_log::{
-    DeliveryResult, FailedDelivery, Incident, IncidentChange, ReceiverRecord, RecordDeliveries,
-    Rejection, RejectionKind,
+    DeliveryResult, FailedDelivery, IncidentChange, ReceiverRecord, RecordDeliveries, Rejection,
+    RejectionKind,
 };
 use muster_system::saturating_cast;
 
@@ -17,7 +18,7 @@ use super::urls_of;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
-use crate::incidents::{IncidentExt as _, Recipient};
+use crate::incidents::Recipient;
 use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
@@ -141,7 +142,7 @@ fn record_updates(
 
 fn has_skipped_start_or_end(recipient: Recipient, incident: &Incident) -> bool {
     incident.updates.iter().any(|update| {
-        recipient.has_skipped(update) && update.change() != IncidentChange::Acknowledged
+        recipient.has_skipped(update) && update.change != IncidentChange::Acknowledged
     })
 }
 

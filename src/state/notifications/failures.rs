@@ -8,8 +8,9 @@
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
 
-use super::{DeliveryHandler, bit_of, name_of};
-use crate::incidents::{IncidentExt as _, closure, resolution};
+use super::{DeliveryHandler, name_of};
+use crate::incidents::ReceiverSet;
+use crate::incidents::{closure, resolution};
 use crate::level::Feature;
 use crate::time::{DurationExt as _, LogTime};
 
@@ -90,7 +91,7 @@ impl DeliveryHandler<'_> {
             return Severity::Warning;
         }
 
-        let waiting = self.incidents.undelivered(bit_of(receiver));
+        let waiting = self.incidents.undelivered(ReceiverSet::of(receiver));
         // The open incident about the receiver has the highest severity that was missed earlier.
         let failure = self.incidents.find_open(IncidentKind::Receiver, name_of(receiver));
         let mut missed = failure.into_iter().chain(waiting);

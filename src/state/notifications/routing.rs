@@ -1,13 +1,12 @@
 //! Which receiver gets which incidents and events.
-//!
-//! An update of an incident stores the receivers to which it is *addressed* as a set of bits. A
-//! receiver's *slot* is the position of its bit, counted from 1. The slot 0 means that it has none.
 
 use std::sync::Arc;
 
+use crate::incidents::Incident;
+use crate::incidents::ReceiverSet;
 use muster_log::{
-    FleetEvent, FleetEventKind, Incident, IncidentKind, ReceiverKind, ReceiverRecord,
-    ReceiverSettings, Severity,
+    FleetEvent, FleetEventKind, IncidentKind, ReceiverKind, ReceiverRecord, ReceiverSettings,
+    Severity,
 };
 use muster_system::saturating_cast;
 
@@ -16,7 +15,6 @@ use crate::State;
 use crate::events::is_about_cluster;
 use crate::fleet::Cluster;
 use crate::fleet::tiers::loss_severity;
-use crate::incidents::{IncidentExt as _, bit_of};
 use crate::level::Feature;
 use crate::selector::{CLUSTER_ID, Selector};
 
@@ -48,10 +46,10 @@ impl Route<'_> {
             None => incident.label(key),
         };
         // The kinds about a cluster or a region precede `FleetDisrupted` in the enum.
-        let has_region = incident.kind() < IncidentKind::FleetDisrupted;
+        let has_region = incident.kind < IncidentKind::FleetDisrupted;
         let region = cluster.map_or(incident.region.as_str(), Cluster::region);
         let is_about_this_receiver =
-            incident.kind() == IncidentKind::Receiver && incident.subject == self.settings.name;
+            incident.kind == IncidentKind::Receiver && incident.subject == self.settings.name;
 
         !is_about_this_receiver
             && self.is_severe_enough(incident.severity())
@@ -131,19 +129,19 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
     let failed =
         receiver.failed.iter().filter(|it| it.next().is_some() && is_counted(it.event)).count();
 
-    (state.incidents().waiting(bit_of(receiver)) + to_u64(events)).saturating_sub(to_u64(failed))
+    (state.incidents().waiting(ReceiverSet::of(receiver)) + to_u64(events))
+        .saturating_sub(to_u64(failed))
 }
 
 impl Receivers {
-    /// The bits of all receivers.
-    pub(crate) fn slots(&self) -> u64 {
-        self.iter().fold(0, |bits, receiver| bits | bit_of(receiver))
+    pub(crate) fn slots(&self) -> ReceiverSet {
+        self.iter().map(|receiver| ReceiverSet::of(receiver)).collect()
     }
 
-    /// Gives each new receiver the lowest free bit.
+    /// Gives each new receiver the lowest free slot. The slot 0 means that it has none.
     fn assign_slots(&mut self) {
         while let Some(receiver) = { self.iter().find(|it| it.slot == 0).cloned() } {
-            let slot = self.slots().trailing_ones() + 1;
+            let slot = self.slots().free_slot();
             self.insert(ReceiverRecord { slot, ..receiver.as_ref().clone() });
         }
     }
@@ -158,18 +156,19 @@ impl DeliveryHandler<'_> {
         }
 
         self.receivers.assign_slots();
-        let routes = self.receivers.iter().filter_map(|it| Some((bit_of(it), Route::of(it)?)));
+        let routes =
+            self.receivers.iter().filter_map(|it| Some((ReceiverSet::of(it), Route::of(it)?)));
         let routes: Vec<_> = routes.collect();
-        let pagers =
+        let pager_routes =
             routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
-        let pager_bits = pagers.fold(0, |bits, (bit, _)| bits | bit);
-        self.incidents.repeat_relapsed_pages(pager_bits);
+        let pagers = pager_routes.map(|(receiver, _)| *receiver).collect();
+        self.incidents.repeat_relapsed_pages(pagers);
 
         while let Some(id) = next {
             let receivers = self.matching_receivers(id, &routes);
             let new_receivers = self.incidents.address(id, receivers);
-            let new_pagers = new_receivers & pager_bits;
-            if new_pagers != 0 && self.entry.has(Feature::SeparateDeliveries) {
+            let new_pagers = new_receivers.intersection(pagers);
+            if !new_pagers.is_empty() && self.entry.has(Feature::SeparateDeliveries) {
                 // These pagers may already have the alert that the incident shares with others,
                 // and would then notify nobody.
                 self.incidents.separate_page(id, new_pagers, self.entry.index);
@@ -178,16 +177,15 @@ impl DeliveryHandler<'_> {
         }
     }
 
-    /// The bits of the receivers whose routes match an incident. A resolved incident matches none.
-    fn matching_receivers(&self, id: u64, routes: &[(u64, Route<'_>)]) -> u64 {
-        let Some(incident) = self.incidents.get(id) else { return 0 };
-        if !incident.is_open() {
-            return 0;
-        }
+    /// The receivers whose routes match an incident. A resolved incident matches none.
+    fn matching_receivers(&self, id: u64, routes: &[(ReceiverSet, Route<'_>)]) -> ReceiverSet {
+        let Some(incident) = self.incidents.get(id).filter(|it| it.is_open()) else {
+            return ReceiverSet::default();
+        };
 
         let cluster =
             if incident.is_about_cluster() { self.fleet.get(&incident.subject) } else { None };
         let matching = routes.iter().filter(|(_, route)| route.matches(incident, cluster));
-        matching.fold(0, |bits, (bit, _)| bits | bit)
+        matching.map(|(receiver, _)| *receiver).collect()
     }
 }

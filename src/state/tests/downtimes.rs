@@ -2,7 +2,6 @@
 
 use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
 use muster_state::fleet::health::timeline::Liveness;
-use muster_state::incidents::IncidentExt as _;
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored};

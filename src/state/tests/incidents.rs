@@ -8,7 +8,6 @@ use muster_log::{Caller, Command, FleetEventKind, Internal};
 use muster_notifications::dispatcher::Dispatcher;
 use muster_notifications::message::{Message, Notice};
 use muster_state::events::kind_name;
-use muster_state::incidents::{IncidentExt as _, UpdateExt};
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State, level};
 
@@ -20,7 +19,7 @@ pub(super) fn timelines(replica: &ScriptReplica) -> Vec<String> {
     let loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
     let timelines = loaded.incidents().iter().map(|incident| {
-        let events = incident.updates.iter().map(UpdateExt::event);
+        let events = incident.updates.iter().map(|update| &update.event);
         let events =
             events.map(|it| format!("{} {}", it.time_us / 60_000_000, kind_name(it.kind())));
         let events = events.collect::<Vec<_>>().join(", ");
@@ -468,7 +467,7 @@ fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
     let replica =
         with_agent(&["", "problem=etcd", "problem=etcd", "problem=etcd", "problem=etcd"], 20);
     let updates = &replica.state.incidents().get(1).unwrap().updates;
-    let sentences: Vec<String> = updates.iter().map(|it| event_sentence(it.event())).collect();
+    let sentences: Vec<String> = updates.iter().map(|it| event_sentence(&it.event)).collect();
     assert!(sentences[0].ends_with("the agent runs, but reports: etcd"), "{sentences:?}");
     let silent = "so the cluster may be down; its last reported problem was: etcd";
     assert!(sentences[1].ends_with(silent), "{sentences:?}");

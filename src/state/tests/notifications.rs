@@ -6,10 +6,10 @@ use muster_log::{
     DeliveryResult, FailedDelivery, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, ReencryptReceiver, RemoveReceiver, RetryDeliveries, SetReceiver, Severity,
 };
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::ReceiverSet;
 use muster_state::level::Feature;
 use muster_state::monitoring::sentences::event_sentence;
-use muster_state::notifications::{bit_of, queue_len, urls_of};
+use muster_state::notifications::{queue_len, urls_of};
 use muster_state::{LogTime, State, invariants, level, limits};
 
 use super::monitoring::{evaluate, monitored};
@@ -423,7 +423,7 @@ fn only_a_new_destination_gets_the_open_incidents_again() {
         let reply = replica.run_line(&format!("{mail} replace {change}"));
         assert!(!reply.starts_with("rejected"), "{change}: {reply}");
         assert_eq!(
-            replica.state.incidents().waiting(bit_of(&before)),
+            replica.state.incidents().waiting(ReceiverSet::of(&before)),
             u64::from(is_new),
             "{change}"
         );

@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use muster_state::fleet::health::status::Status;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::{LogTime, level};
 
 use super::ScriptReplica;
@@ -46,7 +45,7 @@ fn only_a_new_component_notifies_after_an_acknowledgement() {
     let incident = replica.state.incidents().get(1).unwrap();
     assert!(incident.current_problem().reason.ends_with("restarting"));
     assert!(incident.acknowledgement().is_some());
-    assert_eq!(incident.pending(), 0);
+    assert!(incident.pending().is_empty());
 
     send(&mut replica, 4, "down=etcd");
     let incident = replica.state.incidents().get(1).unwrap();

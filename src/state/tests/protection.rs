@@ -3,7 +3,6 @@
 use muster_log::EvaluateFleet;
 use muster_log::command::Kind;
 use muster_state::fleet::health::conditions::name;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::level;
 use muster_state::management::conditions::ConditionOutcome;
 use muster_types::v1::ClusterObservation;

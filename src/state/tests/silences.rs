@@ -1,7 +1,6 @@
 //! Overlapping silences. The times of lines are minutes, and ends are seconds.
 
 use muster_state::fleet::health::timeline::Liveness;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::{State, level, limits};
 
 use super::ScriptReplica;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_notifications::alerts;
 use muster_notifications::origin::Origin;
-use muster_state::incidents::IncidentExt as _;
 use serde_json::json;
 
 use super::run::{self, log_time};

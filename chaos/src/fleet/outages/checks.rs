@@ -6,7 +6,6 @@ use std::ops::Range;
 
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::State;
-use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
 use muster_system::saturating_cast;
 
 use super::pager::{Page, Pager};
@@ -317,11 +316,11 @@ impl StoryCheck<'_> {
             self.state.incidents().of_subject(IncidentKind::ClusterUnheard, &self.cluster.id);
         for incident in incidents.filter(|it| self.story.chapter.contains(&second(it.opened()))) {
             for update in &incident.updates {
-                let event = update.event();
+                let event = &update.event;
                 let end = if update.is_start() {
                     event.time()
                 } else if event.kind() == FleetEventKind::ClusterRecovered {
-                    incident.calm_since().unwrap_or(event.time())
+                    incident.calm_since.unwrap_or(event.time())
                 } else {
                     continue;
                 };

@@ -10,7 +10,6 @@ use muster_log::{
 };
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_notifications::dispatcher::Dispatcher;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State};
 use muster_types::component::{Component, PAUSED};

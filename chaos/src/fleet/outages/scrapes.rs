@@ -3,7 +3,6 @@
 use muster_log::Severity;
 use muster_monitoring::gauges::{self, FleetGauges, ScannedGauges};
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
 use serde_json::json;
 
 use super::run::{self, log_time};

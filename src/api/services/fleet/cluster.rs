@@ -10,7 +10,6 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::tiers::{PRODUCTION, loss_severity};
-use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;

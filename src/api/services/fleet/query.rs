@@ -11,7 +11,6 @@ use muster_proto::v1::{
 use muster_replica::CallError;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::{Cluster, Fleet};
-use muster_state::incidents::IncidentExt as _;
 use muster_state::notifications::Route;
 use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;
@@ -427,7 +426,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
     let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
-    let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind()));
+    let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind));
 
     let (liveness_counts, troubled) = liveness::summarize(search, state, now);
     SummaryResponse {

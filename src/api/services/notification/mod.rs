@@ -18,9 +18,10 @@ use muster_proto::v1::{
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::{require_feature, required};
 use muster_replica::{CallError, StateRead, receiver_url};
+use muster_state::incidents::ReceiverSet;
 use muster_state::level::Feature;
 use muster_state::notifications::{
-    audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
+    audited_resource, has_new_destination, needs_incidents, queue_len, urls_of,
 };
 use muster_state::selector::Selector;
 use muster_state::{LogTime, State, versions};
@@ -87,7 +88,8 @@ impl notification_server::Notification for NotificationService {
         }
 
         let moved = current.filter(|it| has_new_destination(&command, it));
-        let open_incidents = moved.map_or(0, |it| state.incidents().unfinished(bit_of(it)));
+        let open_incidents =
+            moved.map_or(0, |it| state.incidents().unfinished(ReceiverSet::of(it)));
         let secret = if generated.is_empty() { String::new() } else { GENERATED.to_owned() };
         let call = repetition::with_response(call, &SetReceiverResponse { secret, open_incidents });
         self.server.notifier.send(call, command).await?;
@@ -138,7 +140,8 @@ impl notification_server::Notification for NotificationService {
         }
         let command = log::RemoveReceiver { name: request.into_inner().name };
         let receiver = state.receivers().get(&command.name);
-        let open_incidents = receiver.map_or(0, |it| state.incidents().unfinished(bit_of(it)));
+        let open_incidents =
+            receiver.map_or(0, |it| state.incidents().unfinished(ReceiverSet::of(it)));
         let response = RemoveReceiverResponse { open_incidents };
         self.server.notifier.send(repetition::with_response(call, &response), command).await?;
         Ok(Response::new(response))

@@ -1,10 +1,10 @@
 //! The disruptions of feature level 9, which keep their first trouble.
 
-use muster_log::{FleetEvent, FleetEventKind, Incident, Severity};
+use crate::incidents::Incident;
+use muster_log::{FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
-use crate::incidents::{IncidentExt as _, UpdateExt as _};
 use crate::monitoring::Monitor;
 use crate::monitoring::alarms::disruption::disruption_event;
 use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
@@ -76,7 +76,7 @@ impl Monitor<'_> {
         }
         if trouble == Trouble::Absence {
             // A cluster that stays away while most others are back has a cause of its own.
-            return disruption.calm_since().is_none()
+            return disruption.calm_since.is_none()
                 && self.evaluator().was_absent_at(cluster, disruption.opened());
         }
 
@@ -112,7 +112,7 @@ impl Monitor<'_> {
                 continue;
             }
             let mut starts = disruption.updates.iter().filter(|update| update.is_start());
-            if let Some(start) = starts.find(|start| start.event().severity() == severity) {
+            if let Some(start) = starts.find(|start| start.event.severity() == severity) {
                 return Some(start.page.clone());
             }
             if severity == Severity::Warning {

@@ -7,15 +7,14 @@
 //! notifies nobody. Reported failures start it when the outage of one cluster is confirmed.
 //! Absences start it when most clusters have been absent for as long as a confirmation takes.
 
-use muster_log::{
-    AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, IncidentUpdate, Severity,
-};
+use crate::incidents::{Incident, IncidentUpdate};
+use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use super::majority::{Scope, Share, disruption_severity};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::incidents::changes::Start;
-use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
+use crate::incidents::closure;
 use crate::level::Feature;
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::monitoring::{Evaluator, Monitor, Monitoring};
@@ -86,7 +85,7 @@ impl Monitor<'_> {
             if !self.is_part_of(open, cluster, trouble) {
                 return None;
             }
-            return Some(start.event().reason.clone());
+            return Some(start.event.reason.clone());
         }
         if !share.can_start_disruption() || self.is_covered_by_fleet(scope) {
             return None;
@@ -228,10 +227,10 @@ impl Monitor<'_> {
     /// other cluster needs its own page, because that of the disruption may be acknowledged.
     fn is_part_of(&self, disruption: &Incident, cluster: &Cluster, trouble: Trouble) -> bool {
         let Some(start) = starts_about(disruption, trouble).next() else { return false };
-        let began = start.event().time();
+        let began = start.event.time();
 
         // A cluster that stays in trouble while most others are back has a cause of its own.
-        let lasts = disruption.calm_since().is_none();
+        let lasts = disruption.calm_since.is_none();
         if trouble == Trouble::Absence {
             return lasts && self.evaluator().was_absent_at(cluster, began);
         }
@@ -272,7 +271,7 @@ impl Monitor<'_> {
                 continue;
             }
             let mut starts = starts_about(disruption, trouble);
-            if let Some(start) = starts.find(|start| start.event().severity() == severity) {
+            if let Some(start) = starts.find(|start| start.event.severity() == severity) {
                 return Some(start.page.clone());
             }
             if severity == Severity::Warning {
@@ -312,5 +311,5 @@ pub(crate) fn disruption_event(
 /// The opening and the escalations of a disruption that are about this trouble, oldest first.
 fn starts_about(disruption: &Incident, trouble: Trouble) -> impl Iterator<Item = &IncidentUpdate> {
     let starts = disruption.updates.iter().filter(|update| update.is_start());
-    starts.filter(move |start| Trouble::of_problem(&start.event().reason).resembles(trouble))
+    starts.filter(move |start| Trouble::of_problem(&start.event.reason).resembles(trouble))
 }

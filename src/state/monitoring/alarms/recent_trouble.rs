@@ -11,7 +11,6 @@ use muster_types::component::Component;
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::fleet::health::timeline::Liveness;
-use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
 use crate::time::LogTime;

@@ -4,7 +4,8 @@
 //! once: as the update of an incident if it opens, escalates or resolves one, and otherwise on its
 //! own.
 
-use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
+use crate::incidents::Incident;
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::events::cluster_event;
 use crate::fleet::Cluster;

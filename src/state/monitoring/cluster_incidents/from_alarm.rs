@@ -3,7 +3,8 @@
 //! The incident always names the current problem, but notifies again only if it becomes more
 //! severe, if the cluster becomes LOST, or for a trouble that is new to the incident.
 
-use muster_log::{FleetEvent, FleetEventKind as Kind, Incident, IncidentKind, Severity};
+use crate::incidents::Incident;
+use muster_log::{FleetEvent, FleetEventKind as Kind, IncidentKind, Severity};
 use muster_types::component::Component;
 
 use super::facts::take;
@@ -13,7 +14,7 @@ use crate::fleet::health::alarm::{Alarm, Trouble};
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
 use crate::incidents::changes::Start;
-use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
+use crate::incidents::resolution;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
 
@@ -160,7 +161,7 @@ impl Monitor<'_> {
         let end = match take(facts, &[Kind::ClusterRecovered, Kind::ClusterFirstHeartbeat]) {
             Some(fact) => fact,
             None if cluster.health.alarm().is_some() => self.silencing(incident, cluster),
-            None if incident.calm_since().is_some() => recovery(incident, cluster),
+            None if incident.calm_since.is_some() => recovery(incident, cluster),
             None => resolution(incident, "no heartbeat is missing"),
         };
         self.incident_handler().resolve(INCIDENT, id, end);
@@ -191,13 +192,13 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
 
     let mut starts = incident.updates.iter().filter(|update| update.is_start());
     let is_last_stage = [Kind::ClusterLost, Kind::ClusterUnobserved].contains(&problem.kind());
-    is_last_stage && starts.all(|start| start.event().kind() != problem.kind())
+    is_last_stage && starts.all(|start| start.event.kind() != problem.kind())
 }
 
 /// The end of an incident that has stayed open until the cluster was stable.
 fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
-    let start = incident.outage_start().or(incident.last_seen()).unwrap_or(incident.opened());
-    let recovered = incident.calm_since().unwrap_or(start);
+    let start = incident.outage_start.or(incident.last_seen).unwrap_or(incident.opened());
+    let recovered = incident.calm_since.unwrap_or(start);
     let event = FleetEvent {
         previous: incident.problem().current.clone(),
         current: cluster.health.status.name().to_owned(),

@@ -6,7 +6,6 @@ use muster_log::{FleetEventKind, RecordServerEvent, Severity};
 
 use super::server_events::server_incident;
 use crate::State;
-use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 
 /// The state of a certificate that must be renewed.

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
+use crate::incidents::Incident;
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 use muster_system::saturating_cast;
 
 use crate::fleet::count_licensed_clusters;
-use crate::incidents::{IncidentExt as _, IncidentHandler, resolution};
+use crate::incidents::{IncidentHandler, resolution};
 use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::{State, limits};

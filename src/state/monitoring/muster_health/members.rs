@@ -9,7 +9,7 @@ use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, IncidentKind, Sev
 
 use super::disconnection::{disconnected, region_event};
 use super::group::plain_event;
-use crate::incidents::{IncidentExt as _, closure};
+use crate::incidents::closure;
 use crate::level::Feature;
 use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;

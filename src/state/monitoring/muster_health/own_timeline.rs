@@ -12,7 +12,6 @@ use muster_types::component::Component;
 
 use super::own_outages::GAP_MAX;
 use crate::fleet::health::timeline::{Liveness, Outage, Timeline};
-use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use muster_log::{
-    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Severity,
-};
+use crate::incidents::{Incident, IncidentUpdate};
+use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
@@ -80,11 +79,7 @@ impl State {
 }
 
 fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
-    let update = IncidentUpdate {
-        change: IncidentChange::Opened.into(),
-        event: Some(event.with_time(since)),
-        ..IncidentUpdate::default()
-    };
+    let update = IncidentUpdate::new(IncidentChange::Opened, event.with_time(since));
     Incident { updates: vec![update], ..incident }
 }
 

@@ -6,7 +6,6 @@ use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
-use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::{Evaluator, Monitor};

@@ -13,7 +13,7 @@ use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::counts::{CountedBy, GroupCounts};
 use crate::fleet::health::timeline::Liveness;
 use crate::fleet::{Cluster, OWN_ID};
-use crate::incidents::{IncidentExt as _, new_incident};
+use crate::incidents::new_incident;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
 use crate::monitoring::muster_health::disconnection::region_event;
@@ -195,8 +195,8 @@ impl Monitor<'_> {
         let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
         let disruption = of_region.or(of_fleet)?;
         // A cluster that stays down while most others are back has a cause of its own.
-        let is_over = disruption.calm_since().is_some();
-        if is_over || incident.last_seen().is_none_or(|seen| seen > disruption.opened()) {
+        let is_over = disruption.calm_since.is_some();
+        if is_over || incident.last_seen.is_none_or(|seen| seen > disruption.opened()) {
             return None;
         }
 
