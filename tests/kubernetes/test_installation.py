@@ -42,7 +42,7 @@ def test_an_invalid_value_reaches_no_pod(release):
         ({"settings": {"drain-delay": 10}}, "drain-delay"),
         ({"auth": {"roleBindings": {"group:platform": ["clusterAdmn"]}}}, "clusterAdmn"),
         ({"identity": identity | {"connectors": {"value": [{"id": "a", "name": "A", "type": "oidc"}]}}}, "connector"),
-        ({"identity": identity | {"clients": {"value": "- id: [wiki"}}}, "IDP_ADDITIONAL_CLIENTS"),
+        ({"identity": identity | {"clients": {"value": [{"id": "wiki", "redirect_uris": "one"}]}}}, "CLIENTS"),
         ({"identity": identity | {"caCertificates": "no certificate"}}, "issuer-ca"),
         ({"license": release.values["license"] | {"key": {"value": "eyJUb2tlbiI6"}}}, "LICENSE_KEY"),
     ]:
