@@ -250,7 +250,8 @@ def test_extra_variables_replace_those_of_the_chart():
         server_pod(it)["spec"]["containers"][0]["env"]
         for it in (rendered("login"), render(VALUES["login"] | {"extraEnv": extra}))
     )
-    assert sorted(it["name"] for it in after) == sorted(it["name"] for it in before) and after[-2:] == extra
+    assert sorted(it["name"] for it in after) == sorted(it["name"] for it in before)
+    assert [it for it in after if it["name"] != "MUSTER_POD_REVISION"][-2:] == extra
 
 
 @pytest.mark.parametrize(("claim", "claims"), [("backups", ["backups"]), ("old", ["backups", "old"])])
