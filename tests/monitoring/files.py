@@ -23,6 +23,7 @@ RULES_OF_INCIDENTS = {
 }
 # The rules for the problems of replicas that MusterReplicaProblem leaves out, although they are no notices.
 RULES_OF_PROBLEMS = {
+    "broken_link": "MusterLinkBroken",
     "clock_off": "MusterClockSkew",
     "lagging": "MusterReplicaLagging",
     "no_leader": "MusterReplicaUnreachable",
