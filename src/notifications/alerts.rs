@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, IncidentKind, Severity};
-use muster_state::events::severity_name;
+use muster_log::{IncidentKind, Severity};
+use muster_state::events::{Event, severity_name};
 use muster_state::incidents::ReceiverSet;
 use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::monitoring::sentences::event_sentence;
@@ -65,9 +65,9 @@ pub fn of(
         }
 
         // Events have log time, which may be ahead of the wall clock.
-        let start = event.time().min(now);
+        let start = event.time.min(now);
         let end = match incident.resolution() {
-            Some(end) => end.time().clamp(start, now),
+            Some(end) => end.time.clamp(start, now),
             None => now + if gets_resolution { VALIDITY } else { SHORT_VALIDITY },
         };
         let alert = json!({
@@ -102,8 +102,8 @@ fn labels(name: &str, severity: Severity, origin: &Origin) -> Labels {
     labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn incident_labels(incident: &Incident, event: &FleetEvent, origin: &Origin) -> Labels {
-    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity(), origin);
+fn incident_labels(incident: &Incident, event: &Event, origin: &Origin) -> Labels {
+    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity, origin);
     let is_region =
         [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected].contains(&incident.kind);
     if !is_region {
@@ -128,12 +128,12 @@ fn incident_labels(incident: &Incident, event: &FleetEvent, origin: &Origin) -> 
 
 fn annotations(
     incident: &Incident,
-    event: &FleetEvent,
+    event: &Event,
     origin: &Origin,
     now: LogTime,
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
-    let until = end.map_or(now, FleetEvent::time);
+    let until = end.map_or(now, |end| end.time);
     let last_seen = incident.last_seen.filter(|_| incident.kind == IncidentKind::ClusterUnheard);
     let sentence = |event| ProblemDescription::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");

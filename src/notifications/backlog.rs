@@ -87,7 +87,7 @@ impl Cursor {
             .iter()
             .filter(|failure| failure.event <= start && failure.next_us > 0)
             .filter_map(|failure| events.get(failure.event))
-            .filter(|event| event.incident == 0);
+            .filter(|event| event.incident.is_none());
         failed_events.chain(new_events).map(|event| Notice::Event(Arc::clone(event))).collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, IncidentChange};
+use muster_log::IncidentChange;
 use muster_state::LogTime;
 use muster_state::events::{event_id, kind_name, severity_name};
 use muster_state::incidents::Incident;
@@ -44,19 +44,21 @@ impl CloudEvent {
                 event_id(event),
                 &kind,
                 &event.subject,
-                event.time_us,
+                event.time.as_micros(),
                 &data(first, origin),
                 origin,
             ));
         }
 
         // A field of the combined event is empty unless all events agree on it.
-        let shared = |field: fn(&FleetEvent) -> &String| {
-            let is_shared = notices.iter().all(|it| field(it.event()) == field(event));
-            if is_shared { field(event).as_str() } else { "" }
+        let records: Vec<_> = notices.iter().map(|notice| notice.event().record()).collect();
+        let shared = |field: fn(&muster_log::FleetEvent) -> &String| {
+            let mut values = records.iter().map(field);
+            let first = values.next().filter(|first| values.all(|value| value == *first));
+            first.map_or("", String::as_str)
         };
         let data = json!({
-            "severity": severity_name(event.severity()),
+            "severity": severity_name(event.severity),
             "message": format!("{}; and the same for {} more clusters", event_sentence(event), notices.len() - 1),
             "region": shared(|it| &it.region),
             "tier": shared(|it| &it.tier),
@@ -67,7 +69,14 @@ impl CloudEvent {
             "clusters": entries(notices, origin),
         });
         let data = links::add(data, LINK_KEY, origin.links.notices(notices));
-        Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, origin))
+        Some(CloudEvent::new(
+            combined_id(notices),
+            &kind,
+            "",
+            event.time.as_micros(),
+            &data,
+            origin,
+        ))
     }
 
     /// `previous` is the time of the previous reminder, which makes the ID unique.
@@ -148,17 +157,18 @@ fn data(notice: &Notice, origin: &Origin) -> Value {
         Some(incident) => ProblemDescription::update_sentence(incident, event),
         None => event_sentence(event),
     };
+    let record = event.record();
     let data = json!({
-        "severity": severity_name(event.severity()),
+        "severity": severity_name(event.severity),
         "message": message,
         "region": event.region,
         "tier": event.tier,
-        "previous": event.previous,
-        "current": event.current,
-        "reason": event.reason,
+        "previous": record.previous,
+        "current": record.current,
+        "reason": record.reason,
         "component": failed_component(event).map_or("", Component::name),
-        "count": event.count,
-        "duration_seconds": event.duration_us / 1_000_000,
+        "count": record.count,
+        "duration_seconds": event.duration.as_secs(),
         "incident": notice.incident().map(|it| incident(it, notice.change(), origin)),
     });
     let data = links::add(
@@ -218,19 +228,18 @@ fn combined_id(notices: &[Notice]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_log::{FleetEventKind, Severity};
+    use muster_log::Severity;
+    use muster_state::events::{Event, Outage, OutageStage};
 
     use super::*;
 
     #[test]
     fn events_have_the_required_attributes() {
-        let event = FleetEvent {
+        let event = Event {
             sequence: 7,
-            time_us: 1_469_918_176_385_000,
-            kind: FleetEventKind::ClusterLost.into(),
-            subject: "payroll".to_owned(),
-            severity: Severity::Critical.into(),
-            ..FleetEvent::default()
+            time: LogTime::from_micros(1_469_918_176_385_000),
+            severity: Severity::Critical,
+            ..Event::about("payroll", Outage::at(OutageStage::Lost))
         };
         let origin = Origin::default();
         let sent = CloudEvent::of(&[Notice::Event(event.clone().into())], &origin).unwrap();

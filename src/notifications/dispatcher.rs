@@ -285,7 +285,7 @@ impl Dispatcher {
             return Some(packing::reminder(&unacknowledged, now));
         }
 
-        let is_due = unacknowledged.iter().any(|it| now - it.problem().time() >= interval);
+        let is_due = unacknowledged.iter().any(|it| now - it.problem().time >= interval);
         is_due.then(|| packing::reminder(&unacknowledged, now))
     }
 
@@ -583,7 +583,7 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
         // Only accepted alerts are repeated, because a rejected one would fail the whole request.
         incident.updates.last().is_some_and(|last| recipient.has_accepted(last))
             && incident.resolution().is_none_or(|end| {
-                now - end.time() < RESOLVED_ALERT_TIME && (has_own_labels || is_newest_of_subject())
+                now - end.time < RESOLVED_ALERT_TIME && (has_own_labels || is_newest_of_subject())
             })
     });
     current.cloned().collect()

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{FleetEvent, IncidentChange, Severity};
+use muster_log::{IncidentChange, Severity};
+use muster_state::events::Event;
 use muster_state::incidents::describe_cluster;
 use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::{LogTime, State};
@@ -24,11 +25,11 @@ pub enum Notice {
     /// An incident, and the position of one of its updates.
     Update(Arc<Incident>, usize),
     /// An event that belongs to no incident.
-    Event(Arc<FleetEvent>),
+    Event(Arc<Event>),
 }
 
 impl Notice {
-    pub fn event(&self) -> &FleetEvent {
+    pub fn event(&self) -> &Event {
         match self {
             Notice::Update(incident, position) => {
                 incident.updates.get(*position).map_or_else(|| incident.problem(), |it| &it.event)
@@ -67,7 +68,7 @@ impl Notice {
 
     /// All updates have the severity of their incident, so that an end is as urgent as its start.
     pub fn severity(&self) -> Severity {
-        self.incident().map_or_else(|| self.event().severity(), |it| it.severity())
+        self.incident().map_or_else(|| self.event().severity, |it| it.severity())
     }
 
     /// The notice of an incident's last escalation, or else of its opening.

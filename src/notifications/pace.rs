@@ -154,8 +154,7 @@ impl Pace {
         }
 
         let has_gathered = |chain: &Chain| {
-            let oldest =
-                chain.notices.first().map_or(LogTime::NEVER, |notice| notice.event().time());
+            let oldest = chain.notices.first().map_or(LogTime::NEVER, |notice| notice.event().time);
             clock.has_passed(oldest, GATHER_TIME)
         };
         clock.has_passed(self.last_combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)

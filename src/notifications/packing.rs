@@ -14,7 +14,6 @@ use std::sync::Arc;
 use muster_hooks::mutant;
 use muster_log::IncidentChange;
 use muster_state::LogTime;
-use muster_state::events::cluster_of;
 use muster_state::incidents::Incident;
 
 use super::backlog::Chain;
@@ -92,10 +91,10 @@ impl Delivery {
 pub(super) fn events(chains: &[Chain], packing: EventPacking) -> Vec<Delivery> {
     let groups = group_first_notices(chains, |notice| {
         let event = notice.event();
-        let is_combined = packing == EventPacking::Combined && cluster_of(event).is_some();
+        let is_combined = packing == EventPacking::Combined && event.cluster().is_some();
         // Sequence numbers are unique, so an event with its number in the key stays alone.
         let sequence = if is_combined { 0 } else { event.sequence };
-        (event.kind, event.severity, sequence)
+        (event.kind(), event.severity, sequence)
     });
 
     groups
@@ -210,7 +209,7 @@ fn all_notices<'a>(chains: impl Iterator<Item = &'a Chain>) -> Vec<ChainNotice> 
 fn last_updates(covers: &[ChainNotice]) -> impl Iterator<Item = Notice> {
     let notices = covers.iter().map(|cover| &cover.notice).enumerate();
 
-    let mut shown_positions = BTreeMap::<u64, usize>::new();
+    let mut shown_positions = BTreeMap::<Option<u64>, usize>::new();
     for (position, notice) in notices.clone() {
         let shown_position = shown_positions.entry(notice.event().incident).or_insert(position);
         if notice.change() != IncidentChange::Acknowledged {

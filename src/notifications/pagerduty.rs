@@ -81,7 +81,7 @@ fn payload(notices: &[Notice], group_name: &str, origin: &Origin) -> Option<Valu
     };
     let has_single_subject = others.is_empty() && !event.subject.trim().is_empty();
     let source = if has_single_subject { event.subject.as_str() } else { group_name };
-    let severity = notices.iter().map(|it| it.event().severity()).fold(Severity::Info, Ord::max);
+    let severity = notices.iter().map(|it| it.event().severity).fold(Severity::Info, Ord::max);
 
     let details: Vec<_> =
         notices.iter().take(DETAILS_MAX).map(|it| text::lines(it, None)).collect();
@@ -92,7 +92,7 @@ fn payload(notices: &[Notice], group_name: &str, origin: &Origin) -> Option<Valu
         "summary": text::clip(&origin.headline(&summary), SUMMARY_BYTES_MAX),
         "source": text::clip(source, SOURCE_BYTES_MAX),
         "severity": severity_name(severity),
-        "timestamp": clock::rfc3339(event.time_us),
+        "timestamp": clock::rfc3339(event.time.as_micros()),
         "group": group_name,
         "class": ProblemDescription::of(event.kind()).alert,
         "custom_details": {"count": notices.len(), "details": details, "all": lists},

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, IncidentChange};
+use muster_log::IncidentChange;
 use muster_state::LogTime;
 use muster_state::incidents::IncidentUpdate;
 use muster_state::incidents::{Incidents, Recipient};
@@ -102,7 +102,7 @@ fn page_messages(
 
     if action == PageAction::Trigger {
         let mut shown = members.shown.clone();
-        shown.retain(|id, _| notices.iter().all(|notice| notice.event().incident != *id));
+        shown.retain(|id, _| notices.iter().all(|notice| notice.event().incident != Some(*id)));
         let all_notices = notices.iter().cloned().chain(shown.into_values()).collect();
         return vec![page(action, all_notices)];
     }
@@ -124,16 +124,7 @@ fn with_current_problem(mut notice: Notice) -> Notice {
         && let Some(current) = incident.latest_problem.clone()
         && let Some(start) = Arc::make_mut(incident).updates.get_mut(*position)
     {
-        let FleetEvent { kind, current, reason, cause, last_problem, missed, .. } = current;
-        start.event = FleetEvent {
-            kind,
-            current,
-            reason,
-            cause,
-            last_problem,
-            missed,
-            ..start.event.clone()
-        };
+        start.event.details = current.details;
     }
     notice
 }

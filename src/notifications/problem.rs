@@ -1,18 +1,17 @@
 //! The name of each problem, and what an operator should do about it.
 
-use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind};
+use muster_log::{DowntimeCause, FleetEventKind as Kind};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::LogTime;
+use muster_state::events::{Certificate, Details, Event, OutageStage};
 use muster_state::fleet::health::conditions;
 use muster_state::incidents::Incident;
-use muster_state::incidents::silent_since;
-use muster_state::monitoring::sentences::{CUT_OFF, event_sentence, silent_sender_note};
+use muster_state::monitoring::sentences::{self, event_sentence, silent_sender_note};
 use muster_state::texts::format_seconds;
-use muster_state::time::DurationExt as _;
 use muster_types::component::Component;
 
 use crate::runbook::Runbook;
-use crate::summary::{CertificateOwner, Summary};
+use crate::summary::Summary;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ProblemDescription {
@@ -108,7 +107,7 @@ impl ProblemDescription {
     }
 
     /// As [`ProblemDescription::of`], with the title and the advice for the component that has failed.
-    pub fn of_event(event: &FleetEvent) -> ProblemDescription {
+    pub fn of_event(event: &Event) -> ProblemDescription {
         let problem = ProblemDescription::of(event.kind());
         let Some(component) = failed_component(event) else { return problem };
         ProblemDescription { alert: problem.alert, ..ProblemDescription::of_component(component) }
@@ -167,55 +166,41 @@ impl ProblemDescription {
         let alert = ProblemDescription::of(incident.problem().kind()).alert;
         let problem = ProblemDescription { alert, ..ProblemDescription::of_event(event) };
         let with = |advice, runbook| ProblemDescription { advice, runbook, ..problem };
-        let has_reason = !event.reason.is_empty();
 
-        match event.kind() {
-            Kind::ReplicaProblem => match RecordedProblem::of(incident).map(|it| it.kind.wording())
-            {
-                Some(wording) => with(wording.remedy, Runbook(wording.runbook)),
+        match &event.details {
+            Details::ReplicaProblem { .. } => match RecordedProblem::of(incident) {
+                Some(it) => with(it.kind.wording().remedy, Runbook(it.kind.wording().runbook)),
                 None => problem,
             },
-            Kind::QuorumLost if event.reason == CUT_OFF => {
+            Details::QuorumLost { is_cut_off: true, .. } => {
                 with(ProblemKind::CutOff.wording().remedy, problem.runbook)
             }
-            Kind::CertificateExpiring | Kind::CertificateExpired => {
-                match CertificateOwner::of(event) {
-                    CertificateOwner::Replica if event.current.ends_with(" CA") => {
-                        with(REPLACE_CA, CA_REPLACEMENT)
-                    }
-                    CertificateOwner::Replica => with(RENEW_CERTIFICATE, CERTIFICATE_RENEWAL),
-                    CertificateOwner::Installation => with(RENEW_ALL, CERTIFICATE_RENEWAL),
-                    CertificateOwner::PublicAddress => {
-                        with(RENEW_PUBLIC_CERTIFICATE, problem.runbook)
-                    }
-                    CertificateOwner::Connector => {
-                        with(REPLACE_CONNECTOR_CERTIFICATE, problem.runbook)
-                    }
-                }
+            Details::CertificateExpiry { certificate, .. } => match certificate {
+                _ if certificate.is_ca() => with(REPLACE_CA, CA_REPLACEMENT),
+                Certificate::OfReplica { .. } => with(RENEW_CERTIFICATE, CERTIFICATE_RENEWAL),
+                Certificate::Installation => with(RENEW_ALL, CERTIFICATE_RENEWAL),
+                Certificate::PublicAddress => with(RENEW_PUBLIC_CERTIFICATE, problem.runbook),
+                Certificate::Connector(_) => with(REPLACE_CONNECTOR_CERTIFICATE, problem.runbook),
+            },
+            Details::Unprotected { condition, .. } => {
+                with(conditions::remedy(*condition).unwrap_or(problem.advice), problem.runbook)
             }
-            Kind::ClusterUnprotected => {
-                with(conditions::remedy(&event.current).unwrap_or(problem.advice), problem.runbook)
-            }
-            Kind::ClusterMissing | Kind::ClusterLost if !has_reason => match event.cause() {
+            Details::Outage(outage) if outage.is_absence() => match outage.cause {
                 DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => {
                     with(CHECK_AGENT, AGENT_IS_SILENT)
                 }
                 DowntimeCause::PachdSilent => with(CHECK_CLUSTER, PACHD_IS_SILENT),
-                DowntimeCause::Unspecified
-                | DowntimeCause::Problem
-                | DowntimeCause::Excused
-                | DowntimeCause::NotStarted => problem,
+                _ => problem,
             },
-            Kind::RegionDisrupted | Kind::FleetDisrupted if has_reason => {
-                let component =
-                    Component::of_problem(&event.reason).filter(|it| *it != Component::Pachd);
-                let advice = component
-                    .map_or(CHECK_COMMON_CAUSE, |it| ProblemDescription::of_component(it).advice);
-                with(advice, CLUSTER_IS_DOWN)
+            Details::Disruption { problem: Some(report), .. } => {
+                match Component::of_problem(report) {
+                    Some(Component::Pachd) | None => with(CHECK_COMMON_CAUSE, CLUSTER_IS_DOWN),
+                    Some(other) => {
+                        with(ProblemDescription::of_component(other).advice, CLUSTER_IS_DOWN)
+                    }
+                }
             }
-            Kind::RestoreQuarantined if !event.current.is_empty() => {
-                with(problem.advice, RESTORED_VOLUMES)
-            }
+            Details::Quarantined { witness: Some(_) } => with(problem.advice, RESTORED_VOLUMES),
             _ => problem,
         }
     }
@@ -237,44 +222,42 @@ impl ProblemDescription {
 
     /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
     /// the silence until `now`, not until the event.
-    pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
-        // Heartbeats may have arrived since the incident opened.
-        let absence = now - incident.last_seen.max(silent_since(problem)).unwrap_or(now);
-        let is_silent = incident.is_open() && incident.last_seen.is_some();
-        let is_missing_or_lost =
-            [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
-
+    pub fn sentence(incident: &Incident, problem: &Event, now: LogTime) -> String {
+        let cluster = &problem.subject;
         if ProblemDescription::works_again(incident) {
-            let last = if problem.reason.is_empty() { "no heartbeats" } else { &problem.reason };
-            format!(
-                "cluster {} works again, and the incident stays open until it is stable; the last \
-                 problem was: {last}",
-                problem.subject
-            )
-        } else if is_silent && is_missing_or_lost && problem.reason.is_empty() {
-            let FleetEvent { subject, current, .. } = problem;
-            let duration = format_seconds(absence.as_secs());
-            let note = silent_sender_note(problem);
-            format!("cluster {subject} is {current}: no heartbeat for {duration}{note}")
-        } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
-            event_sentence(&FleetEvent { duration_us: absence.to_micros(), ..problem.clone() })
-        } else {
-            ProblemDescription::update_sentence(incident, problem)
+            let last = problem.details.reported_problem().unwrap_or("no heartbeats");
+            return format!(
+                "cluster {cluster} works again, and the incident stays open until it is stable; the \
+                 last problem was: {last}"
+            );
+        }
+
+        // Heartbeats may have arrived since the incident opened.
+        let absence = now - incident.last_seen.max(problem.silent_since()).unwrap_or(now);
+        let is_silent = incident.is_open() && incident.last_seen.is_some();
+        match problem.details.outage() {
+            Some(outage) if is_silent && outage.is_absence() => {
+                let duration = format_seconds(absence.as_secs());
+                let note = silent_sender_note(outage);
+                format!(
+                    "cluster {cluster} is {}: no heartbeat for {duration}{note}",
+                    outage.stage.name()
+                )
+            }
+            Some(outage) if is_silent && outage.stage == OutageStage::Unobserved => {
+                event_sentence(&problem.clone().with_duration(absence))
+            }
+            _ => ProblemDescription::update_sentence(incident, problem),
         }
     }
 
     /// Describes an update of the incident as of its own time. An acknowledgement or an end names the
     /// incident's title, unless the kind of its event says as much, as for a silent cluster.
-    pub fn update_sentence(incident: &Incident, event: &FleetEvent) -> String {
-        let is_general =
-            [Kind::IncidentAcknowledged, Kind::IncidentResolved].contains(&event.kind());
-        let is_kind_enough =
-            incident.is_about_cluster() && failed_component(incident.current_problem()).is_none();
-        if !is_general || is_kind_enough {
+    pub fn update_sentence(incident: &Incident, event: &Event) -> String {
+        if incident.is_about_cluster() && failed_component(incident.current_problem()).is_none() {
             return event_sentence(event);
         }
-        let previous = Summary::of(incident).title;
-        event_sentence(&FleetEvent { previous, subject: String::new(), ..event.clone() })
+        sentences::update_sentence(event, &Summary::of(incident).title)
     }
 
     /// What to do about an incident, with the command that shows more.
@@ -289,11 +272,8 @@ impl ProblemDescription {
 }
 
 /// The component that an event about an outage blames.
-pub(crate) fn failed_component(event: &FleetEvent) -> Option<Component> {
-    if ![Kind::ClusterDown, Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind()) {
-        return None;
-    }
-    Component::of_problem(&event.reason)
+pub(crate) fn failed_component(event: &Event) -> Option<Component> {
+    event.details.outage()?.failed_component()
 }
 
 /// People read about the liveness of a cluster. The titles in fields for programs name its state.
@@ -337,8 +317,13 @@ mod tests {
             (Kind::ReceiverFailing, "a", "HTTP status 500", "muster receiver list"),
         ] {
             let mut incident = incident(1, subject);
-            let event = &mut incident.updates[0].event;
-            (event.kind, event.reason) = (kind.into(), reason.to_owned());
+            let current = match kind {
+                Kind::ClusterLost => "LOST",
+                Kind::ClusterMissing => "MISSING",
+                Kind::CertificateExpiring => "connector okta",
+                _ => "",
+            };
+            incident.updates[0].event = crate::samples::event(kind, subject, current, reason);
             assert!(ProblemDescription::next_step(&incident).contains(advice), "{advice}");
         }
     }

@@ -4,13 +4,11 @@
 use std::sync::Arc;
 
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentChange, IncidentKind, ReceiverKind, ReceiverRecord,
-    Severity,
+    FleetEventKind, IncidentChange, IncidentKind, ReceiverKind, ReceiverRecord, Severity,
 };
+use muster_state::events::{Details, Event};
 use muster_state::incidents::{Incident, IncidentUpdate};
-use muster_state::monitoring::sentences::CUT_OFF;
 use muster_state::notifications::Route;
-use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 
 use crate::message::{Message, Notice, PageAction};
@@ -23,23 +21,17 @@ impl QuorumAlarm {
     /// `since` is the time of the last entry before the loss, which gives the messages of all replicas
     /// the same ID.
     pub fn raised(replica: &str, since: LogTime) -> QuorumAlarm {
-        QuorumAlarm::open(replica, since, "")
+        QuorumAlarm::open(replica, since, false)
     }
 
     /// For a replica that cannot tell whether the others are down.
     pub fn cut_off(replica: &str, since: LogTime) -> QuorumAlarm {
-        QuorumAlarm::open(replica, since, CUT_OFF)
+        QuorumAlarm::open(replica, since, true)
     }
 
-    fn open(replica: &str, since: LogTime, reason: &str) -> QuorumAlarm {
-        let event = FleetEvent {
-            kind: FleetEventKind::QuorumLost.into(),
-            severity: Severity::Critical.into(),
-            time_us: since.as_micros(),
-            current: replica.to_owned(),
-            reason: reason.to_owned(),
-            ..FleetEvent::default()
-        };
+    fn open(replica: &str, since: LogTime, is_cut_off: bool) -> QuorumAlarm {
+        let details = Details::QuorumLost { reporter: replica.to_owned(), is_cut_off };
+        let event = Event { time: since, severity: Severity::Critical, ..Event::new(details) };
         let incident = Incident {
             kind: IncidentKind::Quorum,
             updates: vec![IncidentUpdate::new(IncidentChange::Opened, event)],
@@ -49,13 +41,8 @@ impl QuorumAlarm {
     }
 
     pub fn resolved(replica: &str, since: LogTime, now: LogTime) -> QuorumAlarm {
-        let event = FleetEvent {
-            kind: FleetEventKind::QuorumRestored.into(),
-            severity: Severity::Info.into(),
-            time_us: now.as_micros(),
-            duration_us: (now - since).to_micros(),
-            ..FleetEvent::default()
-        };
+        let event = Event::new(FleetEventKind::QuorumRestored).with_duration(now - since);
+        let event = Event { time: now, severity: Severity::Info, ..event };
         let mut alarm = QuorumAlarm::raised(replica, since);
         Arc::make_mut(&mut alarm.incident)
             .updates

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label, Severity};
+use muster_log::{FleetEventKind, IncidentChange, IncidentKind, Label, Severity};
 use muster_state::LogTime;
+use muster_state::events::{Event, Outage, OutageStage};
 use muster_state::incidents::{Incident, IncidentUpdate};
 
 use super::links::Links;
@@ -32,7 +33,7 @@ pub(super) fn full_messages() -> Vec<Vec<Notice>> {
 }
 
 pub(super) fn marker(notice: &Notice) -> String {
-    format!("c{}-", notice.event().incident)
+    format!("c{}-", notice.event().incident.unwrap())
 }
 
 fn full_message(filler: &str) -> Vec<Notice> {
@@ -46,22 +47,21 @@ fn full_message(filler: &str) -> Vec<Notice> {
         let mut incident = incident(id, &subject);
         incident.address = filler.repeat(4);
         incident.labels = vec![Label { key: "a".to_owned(), value: filler.to_owned() }; 32];
-        incident.updates[0].event.reason = filler.repeat(4);
+        let problem = (!filler.is_empty()).then(|| filler.repeat(4));
+        incident.updates[0].event.details =
+            Outage { problem, ..Outage::at(OutageStage::Lost) }.into();
         Notice::Update(Arc::new(incident), 0)
     };
     fitting.map(notice).collect()
 }
 
 pub(super) fn incident(id: u64, subject: &str) -> Incident {
-    let event = FleetEvent {
-        time_us: 600_000_123,
-        kind: FleetEventKind::ClusterLost.into(),
-        severity: Severity::Critical.into(),
-        subject: subject.to_owned(),
-        current: "LOST".to_owned(),
+    let event = Event {
+        time: LogTime::from_micros(600_000_123),
+        severity: Severity::Critical,
         tier: "production".to_owned(),
-        incident: id,
-        ..FleetEvent::default()
+        incident: Some(id),
+        ..Event::about(subject, Outage::at(OutageStage::Lost))
     };
     Incident {
         id,
@@ -74,4 +74,15 @@ pub(super) fn incident(id: u64, subject: &str) -> Incident {
         updates: vec![IncidentUpdate::new(IncidentChange::Opened, event)],
         ..Incident::default()
     }
+}
+
+/// An event of any kind, with details that are made from these fields of its record.
+pub(super) fn event(kind: FleetEventKind, subject: &str, current: &str, reason: &str) -> Event {
+    Event::load(muster_log::FleetEvent {
+        kind: kind.into(),
+        subject: subject.to_owned(),
+        current: current.to_owned(),
+        reason: reason.to_owned(),
+        ..Default::default()
+    })
 }

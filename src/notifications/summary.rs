@@ -1,9 +1,9 @@
 //! The title of an incident, and where an operator finds the thing that it is about.
 
-use muster_log::{FleetEvent, FleetEventKind as Kind};
-use muster_replica::health::{Concern, INSTALLATION, PUBLIC_ADDRESS, RecordedProblem};
+use muster_log::FleetEventKind as Kind;
+use muster_replica::health::{Concern, RecordedProblem};
+use muster_state::events::{Certificate, Details, Event};
 use muster_state::incidents::Incident;
-use muster_state::monitoring::sentences::CUT_OFF;
 
 use crate::problem::ProblemDescription;
 
@@ -23,26 +23,6 @@ pub enum About {
     Part(Concern, String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CertificateOwner {
-    Replica,
-    Installation,
-    PublicAddress,
-    Connector,
-}
-
-impl CertificateOwner {
-    /// The subject of the event is a replica. Without one, `current` names the owner.
-    pub(crate) fn of(event: &FleetEvent) -> CertificateOwner {
-        match event.current.as_str() {
-            _ if !event.subject.is_empty() => CertificateOwner::Replica,
-            INSTALLATION => CertificateOwner::Installation,
-            PUBLIC_ADDRESS => CertificateOwner::PublicAddress,
-            _ => CertificateOwner::Connector,
-        }
-    }
-}
-
 impl Summary {
     pub fn of(incident: &Incident) -> Summary {
         let event = incident.current_problem();
@@ -57,13 +37,44 @@ impl Summary {
             let about = About::Part(problem.kind.wording().concern, problem.object.to_owned());
             return Summary { title: problem.title(), about };
         }
-        Summary::of_event(event)
+        match &event.details {
+            Details::CertificateExpiry { certificate, has_expired, .. } => {
+                Summary::of_certificate(certificate, *has_expired)
+            }
+            Details::QuorumLost { reporter, is_cut_off: true } => Summary {
+                title: format!("Replica {reporter} is cut off, or the other replicas are down"),
+                about: About::Part(Concern::Replica, String::new()),
+            },
+            _ => Summary::of_event(event),
+        }
+    }
+
+    fn of_certificate(certificate: &Certificate, has_expired: bool) -> Summary {
+        let state = if has_expired { "has expired" } else { "must be renewed" };
+        let (title, concern) = match certificate {
+            Certificate::OfReplica { replica, .. } => {
+                (format!("A certificate of replica {replica} {state}"), Concern::Replica)
+            }
+            Certificate::Installation if has_expired => {
+                ("Certificates of the installation have expired".to_owned(), Concern::Replica)
+            }
+            Certificate::Installation => {
+                (format!("The certificates of the installation {state}"), Concern::Replica)
+            }
+            Certificate::PublicAddress => {
+                (format!("The certificate of the public address {state}"), Concern::PublicAddress)
+            }
+            Certificate::Connector(id) => {
+                (format!("The certificate of the connector {id} {state}"), Concern::Connector)
+            }
+        };
+        Summary { title, about: About::Part(concern, String::new()) }
     }
 
     #[rustfmt::skip]
-    fn of_event(event: &FleetEvent) -> Summary {
-        use Concern::{Backups, Connector, License, PublicAddress, Receiver, Replica};
-        let FleetEvent { subject, current, .. } = event;
+    fn of_event(event: &Event) -> Summary {
+        use Concern::{Backups, Connector, License, Receiver, Replica};
+        let subject = &event.subject;
         let part = |concern| About::Part(concern, String::new());
         let named = |concern| About::Part(concern, subject.clone());
         let region = || About::Region(subject.clone());
@@ -74,25 +85,12 @@ impl Summary {
             Kind::FleetDisrupted => ("Most clusters have problems".to_owned(), About::Region(String::new())),
             Kind::RegionDisconnected => (format!("The replicas in region {subject} are unreachable"), part(Replica)),
             Kind::MemberUnreachable => (format!("Replica {subject} is unreachable"), part(Replica)),
-            Kind::QuorumLost if event.reason == CUT_OFF => (format!("Replica {current} is cut off, or the other replicas are down"), part(Replica)),
             Kind::QuorumLost => ("Muster has lost the majority of its replicas".to_owned(), part(Replica)),
             Kind::ConnectorFailing => (format!("Nobody can sign in through {subject}"), named(Connector)),
             Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),
             Kind::LicenseExpired => ("The license has expired".to_owned(), part(License)),
             Kind::ServerUnregistered => ("Muster refuses all users except administrators".to_owned(), part(License)),
             Kind::QuotaNear => ("The license's cluster limit is almost reached".to_owned(), part(License)),
-            Kind::CertificateExpiring => match CertificateOwner::of(event) {
-                CertificateOwner::Replica => (format!("A certificate of replica {subject} must be renewed"), part(Replica)),
-                CertificateOwner::Installation => ("The certificates of the installation must be renewed".to_owned(), part(Replica)),
-                CertificateOwner::PublicAddress => ("The certificate of the public address must be renewed".to_owned(), part(PublicAddress)),
-                CertificateOwner::Connector => (format!("The certificate of the {current} must be renewed"), part(Connector)),
-            },
-            Kind::CertificateExpired => match CertificateOwner::of(event) {
-                CertificateOwner::Replica => (format!("A certificate of replica {subject} has expired"), part(Replica)),
-                CertificateOwner::Installation => ("Certificates of the installation have expired".to_owned(), part(Replica)),
-                CertificateOwner::PublicAddress => ("The certificate of the public address has expired".to_owned(), part(PublicAddress)),
-                CertificateOwner::Connector => (format!("The certificate of the {current} has expired"), part(Connector)),
-            },
             Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
             Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
             Kind::RestoreQuarantined => ("A restore is waiting for confirmation".to_owned(), part(Backups)),
@@ -113,9 +111,10 @@ mod tests {
 
     use super::*;
     use crate::message::{Message, Notice};
+    use crate::samples::event;
     use crate::text::Text;
 
-    fn incident(kind: IncidentKind, subject: String, event: FleetEvent) -> Incident {
+    fn incident(kind: IncidentKind, subject: String, event: Event) -> Incident {
         let update = IncidentUpdate::new(IncidentChange::Opened, event);
         Incident { id: 1, kind, subject, updates: vec![update], ..Incident::default() }
     }
@@ -125,12 +124,8 @@ mod tests {
         for kind in ProblemKind::ALL {
             for replica in [Some("a"), None] {
                 let problem = HealthProblem::about(*kind, "okta", |_| "text".to_owned());
-                let event = FleetEvent {
-                    kind: Kind::ReplicaProblem.into(),
-                    subject: replica.unwrap_or_default().to_owned(),
-                    current: kind.label().to_owned(),
-                    ..FleetEvent::default()
-                };
+                let event =
+                    event(Kind::ReplicaProblem, replica.unwrap_or_default(), kind.label(), "");
                 incidents.push(incident(
                     IncidentKind::ReplicaProblem,
                     problem.subject(replica),
@@ -144,8 +139,7 @@ mod tests {
             !["MusterIncident", "MusterReplicaProblem"].contains(&alert)
         };
         for kind in all_kinds().filter(is_other_problem) {
-            let event =
-                FleetEvent { kind: kind.into(), subject: "a".to_owned(), ..FleetEvent::default() };
+            let event = event(kind, "a", "", "");
             let is_cluster = kind_name(kind).starts_with("Cluster");
             let of = if is_cluster { IncidentKind::ClusterUnheard } else { IncidentKind::License };
             incidents.push(incident(of, "a".to_owned(), event));
@@ -218,11 +212,7 @@ mod tests {
     fn a_held_removal_leads_to_its_directory() {
         let problem =
             HealthProblem::about(ProblemKind::RemovalsHeld, "ad: NAME", |_| String::new());
-        let event = FleetEvent {
-            kind: Kind::ReplicaProblem.into(),
-            current: "removals_held".to_owned(),
-            ..FleetEvent::default()
-        };
+        let event = event(Kind::ReplicaProblem, "", "removals_held", "");
         let summary =
             Summary::of(&incident(IncidentKind::ReplicaProblem, problem.subject(None), event));
         assert_eq!(summary.title, "A mass removal in the directory ad: NAME waits for approval");

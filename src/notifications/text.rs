@@ -7,9 +7,9 @@
 use std::cmp::Reverse;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+use muster_log::{FleetEventKind, IncidentChange, IncidentKind};
 use muster_state::LogTime;
-use muster_state::events::{kind_name, severity_name};
+use muster_state::events::{Details, Event, kind_name, severity_name};
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
@@ -143,18 +143,18 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     let first = format!("[{}] {}", tag(notice), sentence(notice, now));
     let mut lines = vec![clip(&first, PARAGRAPH_BYTES_MAX)];
     let Some(incident) = notice.incident() else {
-        lines.push(format!("Time: {}", format_time(notice.event().time_us)));
+        lines.push(format!("Time: {}", format_time(notice.event().time)));
         return lines;
     };
 
     let severity = severity_name(incident.severity());
     let last_worked = match incident.last_worked() {
         Some(time) if incident.kind == IncidentKind::ClusterUnheard => {
-            format!(", last worked {}", format_time(time.as_micros()))
+            format!(", last worked {}", format_time(time))
         }
         Some(_) | None => String::new(),
     };
-    let since = format_time(incident.opened().as_micros());
+    let since = format_time(incident.opened());
     let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
     lines.push(format!("Incident{number} ({severity}) since {since}{last_worked}"));
     if incident.merged > 0 {
@@ -177,11 +177,10 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     lines
 }
 
-fn acknowledgement_line(event: &FleetEvent) -> String {
-    let FleetEvent { principal, reason, .. } = event;
-    let by = if principal.is_empty() { "" } else { " by " };
-    let colon = if reason.is_empty() { "" } else { ": " };
-    clip(&format!("Acknowledged{by}{principal}{colon}{reason}"), PARAGRAPH_BYTES_MAX)
+fn acknowledgement_line(event: &Event) -> String {
+    let by = event.principal.as_ref().map_or(String::new(), |name| format!(" by {name}"));
+    let note = event.details.note().map_or(String::new(), |note| format!(": {note}"));
+    clip(&format!("Acknowledged{by}{note}"), PARAGRAPH_BYTES_MAX)
 }
 
 /// One line for the labels that operators have set, and one for the labels that the agent reports.
@@ -213,7 +212,7 @@ pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
         (Some(incident), Some(_)) if notice.is_start() => incident.current_problem(),
         _ => notice.event(),
     };
-    let event = FleetEvent { subject: shorten(&event.subject), ..event.clone() };
+    let event = Event { subject: shorten(&event.subject), ..event.clone() };
     match (notice.incident(), now) {
         (Some(incident), Some(now)) => ProblemDescription::sentence(incident, &event, now),
         (Some(incident), None) => ProblemDescription::update_sentence(incident, &event),
@@ -278,17 +277,14 @@ pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<S
 /// that ends without a recovery is not called `resolved`, but `deleted` or `muted`, for example.
 fn tag(notice: &Notice) -> &str {
     let event = notice.event();
-    match (notice.change(), event.kind()) {
+    match (notice.change(), &event.details) {
         (IncidentChange::Acknowledged, _) => "acknowledged",
-        (IncidentChange::Resolved, FleetEventKind::ClusterDeleted) => "deleted",
-        // In this kind of event, `current` is a word such as `muted`, or empty after a recovery.
-        (IncidentChange::Resolved, FleetEventKind::IncidentResolved)
-            if !event.current.is_empty() =>
-        {
-            &event.current
+        (IncidentChange::Resolved, Details::Plain(FleetEventKind::ClusterDeleted)) => "deleted",
+        (IncidentChange::Resolved, Details::Resolved { closure: Some(closure), .. }) => {
+            closure.name()
         }
         (IncidentChange::Resolved, _) => "resolved",
-        _ => severity_name(event.severity()),
+        _ => severity_name(event.severity),
     }
 }
 
@@ -377,7 +373,8 @@ fn char_bytes(char: char) -> usize {
     }
 }
 
-fn format_time(micros: u64) -> String {
+fn format_time(time: LogTime) -> String {
+    let micros = time.as_micros();
     let whole_seconds_us = micros - micros % 1_000_000;
     clock::rfc3339(whole_seconds_us)
 }
@@ -390,16 +387,28 @@ mod tests {
     use muster_log::Severity;
     use muster_state::incidents::{Incident, IncidentUpdate};
 
+    use muster_state::events::{Closure, Outage, OutageStage};
+
     use super::*;
     use crate::samples::{incident, lost};
 
-    fn updated(mut incident: Incident, change: IncidentChange, event: FleetEvent) -> Arc<Incident> {
+    fn updated(mut incident: Incident, change: IncidentChange, event: Event) -> Arc<Incident> {
         incident.updates.push(IncidentUpdate::new(change, event));
         Arc::new(incident)
     }
 
     fn ended(subject: &str, kind: FleetEventKind, how: &str) -> Notice {
-        let event = FleetEvent { kind: kind.into(), current: how.to_owned(), ..Default::default() };
+        let closure = [Closure::Muted, Closure::Maintenance, Closure::Deleted]
+            .into_iter()
+            .find(|it| it.name() == how);
+        let event = match kind {
+            FleetEventKind::IncidentResolved => Event::new(Details::Resolved {
+                problem: FleetEventKind::ClusterLost,
+                closure,
+                reason: String::new(),
+            }),
+            _ => Event::new(kind),
+        };
         Notice::Update(updated(incident(1, subject), IncidentChange::Resolved, event), 1)
     }
 
@@ -411,7 +420,8 @@ mod tests {
     ) -> Notice {
         let mut incident = Incident { kind, ..incident(1, subject) };
         let event = &mut incident.updates[0].event;
-        (event.kind, event.severity) = (problem.into(), severity.into());
+        event.details = problem.into();
+        event.severity = severity;
         Notice::Update(Arc::new(incident), 0)
     }
 
@@ -453,12 +463,11 @@ mod tests {
     #[test]
     fn a_start_and_an_acknowledgement_have_the_whole_note_once() {
         let note = "n".repeat(muster_state::limits::NOTE_BYTES_MAX);
-        let event = FleetEvent {
-            kind: FleetEventKind::IncidentAcknowledged.into(),
-            principal: "user:bob".to_owned(),
-            reason: note.clone(),
-            ..FleetEvent::default()
+        let details = Details::Acknowledged {
+            problem: FleetEventKind::ClusterLost,
+            note: Some(note.clone()),
         };
+        let event = Event { principal: Some("user:bob".to_owned()), ..Event::new(details) };
         let merged = Incident { merged: 3, ..incident(1, "a") };
         let incident = updated(merged, IncidentChange::Acknowledged, event);
         for (at, title) in
@@ -475,14 +484,11 @@ mod tests {
     #[test]
     fn the_acknowledgement_of_an_outage_names_its_component() {
         let mut outage = incident(1, "a");
-        let problem = &mut outage.updates.last_mut().unwrap().event;
-        problem.reason = "connection refused".to_owned();
-        let event = FleetEvent {
-            kind: FleetEventKind::IncidentAcknowledged.into(),
-            incident: 1,
-            previous: "ClusterLost".to_owned(),
-            ..FleetEvent::default()
-        };
+        let problem = Some("connection refused".to_owned());
+        outage.updates[0].event.details =
+            Outage { problem, ..Outage::at(OutageStage::Lost) }.into();
+        let details = Details::Acknowledged { problem: FleetEventKind::ClusterLost, note: None };
+        let event = Event { incident: Some(1), ..Event::new(details) };
         let notice = Notice::Update(updated(outage, IncidentChange::Acknowledged, event), 1);
         let text = lines(&notice, None).join("\n");
         assert!(text.contains("1 (a: down: pachd) was acknowledged"), "{text}");

@@ -84,6 +84,10 @@ fn level_for_tests() -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use muster_log::record::Kind;
+    use muster_log::{FleetEvent, Incident};
+    use muster_state::events::Details;
+
     use muster_cluster::types::Timestamp;
     use muster_log::{Caller, ConfigureServer, Internal, caller, command};
 
@@ -135,5 +139,39 @@ mod tests {
         };
         assert_eq!(rejection.kind(), RejectionKind::CommandIncomplete);
         assert_eq!(machine.view().digest(), before);
+    }
+
+    /// The events and incidents among the records of a snapshot.
+    fn history(records: impl Iterator<Item = Record>) -> (Vec<FleetEvent>, Vec<Incident>) {
+        let mut events = Vec::new();
+        let mut incidents = Vec::new();
+        for record in records {
+            match record.kind {
+                Some(Kind::FleetEvents(chunk)) => events.extend(chunk.events),
+                Some(Kind::Incidents(chunk)) => incidents.extend(chunk.incidents),
+                _ => {}
+            }
+        }
+        (events, incidents)
+    }
+
+    #[test]
+    fn the_events_and_incidents_of_all_releases_are_stored_as_they_were_loaded() {
+        let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released");
+        let files =
+            std::fs::read_dir(released).unwrap().map(|it| it.unwrap().path().join("snapshot"));
+        let mut compared = 0;
+        for file in files.filter(|file| file.is_file()) {
+            let chunks = muster_cluster::snapshot::read(&file).unwrap();
+            // The first chunks belong to Raft, and are no records of the state.
+            let stored = history(chunks.filter_map(|chunk| Record::decode(chunk.unwrap()).ok()));
+            let state = muster_cluster::offline::read_snapshot::<Machine>(&file).unwrap().machine.0;
+
+            assert_eq!(history(state.records()), stored, "{}", file.display());
+            let other = state.events().after(0).find(|it| matches!(it.details, Details::Other(_)));
+            assert_eq!(other, None, "{}", file.display());
+            compared += stored.0.len() + stored.1.len();
+        }
+        assert!(compared > 100, "{compared}");
     }
 }

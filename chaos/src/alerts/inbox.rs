@@ -137,7 +137,7 @@ impl Inbox {
 
 impl Alert {
     fn start(&mut self, notice: &Notice) {
-        self.incidents.insert(notice.event().incident);
+        self.incidents.extend(notice.event().incident);
         self.starts.insert(notice.event().sequence);
         let unheard = notice.incident().filter(|it| it.kind == IncidentKind::ClusterUnheard);
         self.clusters.extend(unheard.map(|it| it.subject.clone()));

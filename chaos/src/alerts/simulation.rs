@@ -275,7 +275,7 @@ impl Simulation<'_> {
                         outcome.violate(Invariant::NoFalseAlarm, now, text);
                     }
                     if args.trace.as_ref() == Some(&notice.event().subject) {
-                        let id = notice.event().incident;
+                        let id = notice.event().incident.unwrap_or(0);
                         let kind = notice.event().kind();
                         report::print_line(format_args!("{now} s: {name}: {kind:?} of {id}"));
                     }
@@ -336,7 +336,7 @@ impl Simulation<'_> {
 fn is_page_of_disruption(message: &Message, disruption_pages: &[String]) -> bool {
     let Message::Page { key, notices, .. } = message else { return false };
     if key.starts_with("absent-") {
-        return notices.iter().all(|notice| notice.event().severity() == Severity::Warning);
+        return notices.iter().all(|notice| notice.event().severity == Severity::Warning);
     }
     disruption_pages.iter().any(|page| key.starts_with(page))
 }
@@ -344,7 +344,7 @@ fn is_page_of_disruption(message: &Message, disruption_pages: &[String]) -> bool
 /// Describes the notice if it reports a cluster as missing or lost that had sent all heartbeats.
 fn false_alarm(senders: &[Sender<'_>], notice: &Notice) -> Option<String> {
     let kind = notice.event().kind();
-    let at = second_of(notice.event().time_us);
+    let at = second_of(notice.event().time.as_micros());
     if ![FleetEventKind::ClusterMissing, FleetEventKind::ClusterLost].contains(&kind) {
         return None;
     }

@@ -275,7 +275,7 @@ impl<'a> Simulation<'a> {
 
     fn finish(mut self, end: u64) -> Outcome {
         let events = self.state.events().after(0);
-        let notified = events.filter(|event| event.severity() >= Severity::Warning);
+        let notified = events.filter(|event| event.severity >= Severity::Warning);
         self.outcome.notifications = notified.count();
         for cluster in &self.clusters {
             let ever = |status: Status| usize::from(cluster.worst >= status);

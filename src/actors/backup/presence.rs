@@ -12,9 +12,10 @@ use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup, lineage};
 use muster_base::runtime::supervisor;
-use muster_log::{FleetEventKind, IncidentKind};
+use muster_log::IncidentKind;
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::State;
+use muster_state::events::Details;
 use tokio::time::Instant;
 
 use super::{BackUpSoon, BackupActor, Backups};
@@ -65,8 +66,8 @@ impl Presence {
         let state = backups.server.reader.local();
         let events = state.events();
         for event in events.after(self.last_event) {
-            if event.kind() == FleetEventKind::BackupSucceeded
-                && let Some(name) = BackupName::parse(&event.current)
+            if let Details::BackupSucceeded { name } = &event.details
+                && let Some(name) = BackupName::parse(name)
                 && name.belongs_to(backups.group())
             {
                 let previous = self.newest.replace((name, Instant::now()));
@@ -153,7 +154,7 @@ impl Handler<CheckPresence> for BackupActor {
         // If writing backups is known to fail, a missing one needs no second report.
         let is_reported_as_failure = server.replica.is_failing(Check::Backups) == Some(true)
             || server.reader.with_local(|state| {
-                state.incidents().find_open(IncidentKind::Backup, "").is_some()
+                state.incidents().find_open_of_group(IncidentKind::Backup).is_some()
             });
         if is_reported_as_failure || server.config.placement.is_observer_only {
             server.replica.report(Check::StoredBackups, None);

@@ -4,19 +4,18 @@ use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use metrics::gauge;
 use muster_base::calendar::DAY_SECONDS;
 use muster_base::runtime::telemetry::to_f64;
-use muster_log::{Connector, IncidentKind, Internal, RecordServerEvent, Severity};
+use muster_log::{Connector, Internal, RecordServerEvent, Severity};
 use muster_monitoring::gauges::replaced_series;
 use muster_monitoring::gauges::replaced_series::Source;
 use muster_state::State;
+use muster_state::events::Certificate;
 use muster_state::level::Feature;
-use muster_state::monitoring::muster_health::certificates::{Renewal, due_report};
+use muster_state::monitoring::muster_health::certificates::{Renewal, due_report, with_incident};
 
 use super::IdentityActor;
 use crate::context::ServerContext;
 use crate::own_call;
 
-/// In incidents, a certificate is named by this prefix and the ID of its connector.
-const NAME_PREFIX: &str = "connector ";
 /// Days before the expiry from which a certificate has an incident, the most severe first.
 const EXPIRY_THRESHOLDS: [(u64, Severity); 2] = [(3, Severity::Critical), (30, Severity::Warning)];
 
@@ -68,15 +67,13 @@ fn set_gauges(server: &ServerContext, state: &State) {
 /// The reports that bring the incidents up to date with the certificates.
 fn due_reports(server: &ServerContext, state: &State) -> Vec<RecordServerEvent> {
     let connectors = state.identity().connectors();
-    let report = |id: &str, renewal| {
-        // The report names no replica, so that the group has one incident for each certificate.
-        due_report(state, "", &format!("{NAME_PREFIX}{id}"), renewal)
-    };
+    let report =
+        |id: &str, renewal| due_report(state, &Certificate::Connector(id.to_owned()), renewal);
     let mut reports = Vec::new();
 
     // The incidents of deleted connectors end.
-    for incident in state.incidents().open_of(IncidentKind::Certificate) {
-        if let Some(id) = incident.subject.strip_prefix(NAME_PREFIX)
+    for certificate in with_incident(state) {
+        if let Certificate::Connector(id) = certificate
             && connectors.get(id).is_none()
         {
             reports.extend(report(id, None));
@@ -85,16 +82,16 @@ fn due_reports(server: &ServerContext, state: &State) -> Vec<RecordServerEvent> 
 
     for connector in connectors.iter() {
         match certificate_of(server, connector) {
-            Certificate::Unknown => {}
-            Certificate::Valid => reports.extend(report(&connector.id, None)),
-            Certificate::Due(renewal) => reports.extend(report(&connector.id, Some(renewal))),
+            CheckResult::Unknown => {}
+            CheckResult::Valid => reports.extend(report(&connector.id, None)),
+            CheckResult::Due(renewal) => reports.extend(report(&connector.id, Some(renewal))),
         }
     }
     reports
 }
 
 /// What the last check says about the certificate of a connector.
-enum Certificate {
+enum CheckResult {
     /// Its incident stays as it is.
     Unknown,
     /// It has enough time left, or the connector has no certificate that an operator renews.
@@ -102,26 +99,26 @@ enum Certificate {
     Due(Renewal),
 }
 
-fn certificate_of(server: &ServerContext, connector: &Connector) -> Certificate {
+fn certificate_of(server: &ServerContext, connector: &Connector) -> CheckResult {
     // Only SAML certificates are replaced by hand. A TLS certificate may be valid for just days.
     if !server.open_connector(connector).is_some_and(|it| it.uses_assertions()) {
-        return Certificate::Valid;
+        return CheckResult::Valid;
     }
 
     let Some(result) = server.connector_states.result(connector) else {
-        return Certificate::Unknown;
+        return CheckResult::Unknown;
     };
     let Some(expiry) = result.certificate_expires_at else {
         // Only a successful check shows that there is no certificate that expires.
-        return if result.error.is_none() { Certificate::Valid } else { Certificate::Unknown };
+        return if result.error.is_none() { CheckResult::Valid } else { CheckResult::Unknown };
     };
 
     let seconds_left = expiry.saturating_sub(server.now().as_seconds());
     let threshold = EXPIRY_THRESHOLDS
         .iter()
         .find(|(days, _)| seconds_left <= days * DAY_SECONDS.unsigned_abs());
-    let Some((_, severity)) = threshold else { return Certificate::Valid };
-    Certificate::Due(Renewal {
+    let Some((_, severity)) = threshold else { return CheckResult::Valid };
+    CheckResult::Due(Renewal {
         severity: *severity,
         has_expired: seconds_left == 0,
         expires_at: i64::try_from(expiry).ok(),

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::error_reason::ErrorReason;
-use muster_log::{
-    AcknowledgeIncidents, FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity,
-};
+use muster_log::{AcknowledgeIncidents, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
 use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
 use muster_notifications::problem::ProblemDescription;
@@ -21,7 +19,7 @@ use muster_replica::StateRead;
 use muster_replica::health::Concern;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
-use muster_state::events::severity_name;
+use muster_state::events::{Event, severity_name};
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::timeline::Liveness;
 use muster_state::incidents::ReceiverSet;
@@ -144,7 +142,7 @@ pub(super) fn min_severity(name: &str) -> Result<Severity, Status> {
 
 /// The key by which the list is sorted. The key is also the token of the page after the incident.
 fn position(incident: &Incident) -> String {
-    let end = incident.resolution().map_or(0, |end| u64::MAX - end.time_us);
+    let end = incident.resolution().map_or(0, |end| u64::MAX - end.time.as_micros());
     let mut position = format!(
         "{}{}{}{end:016x}{}{}{:016x}{:016x}",
         u8::from(!incident.is_open()),
@@ -251,14 +249,14 @@ fn incident_message(
         outage_seconds: incident
             .resolution()
             .filter(|_| incident.kind == IncidentKind::ClusterUnheard)
-            .map(|end| end.duration().as_secs()),
+            .map(|end| end.duration.as_secs()),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
-            time: it.time().to_proto(),
-            principal: it.principal.clone(),
-            note: it.reason.clone(),
+            time: it.time.to_proto(),
+            principal: it.principal.clone().unwrap_or_default(),
+            note: it.details.note().unwrap_or_default().to_owned(),
         }),
-        resolved_at: incident.resolution().and_then(|it| it.time().to_proto()),
+        resolved_at: incident.resolution().and_then(|it| it.time.to_proto()),
     }
 }
 
@@ -298,20 +296,16 @@ fn page_and_command(about: &About) -> (String, String) {
 fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimelineEntry> {
     let updates = incident.updates.iter();
     let mut entries: Vec<_> =
-        updates.map(|it| (it.event.time(), timeline_entry(incident, it))).collect();
+        updates.map(|it| (it.event.time, timeline_entry(incident, it))).collect();
 
-    let resolved = incident.resolution().map_or(LogTime::MAX, FleetEvent::time);
+    let resolved = incident.resolution().map_or(LogTime::MAX, |end| end.time);
     let mut add = |time: LogTime, change: &str, kind: FleetEventKind, text: &str| {
         if time <= incident.opened() || time >= resolved {
             return;
         }
-        let event = FleetEvent {
-            kind: kind.into(),
-            subject: incident.subject.clone(),
-            incident: incident.id,
-            ..FleetEvent::default()
-        };
-        let mut event = event_message(&event.with_time(time));
+        let event =
+            Event { time, incident: Some(incident.id), ..Event::about(&incident.subject, kind) };
+        let mut event = event_message(&event);
         event.message = format!("cluster {} {text}", incident.subject);
         entries
             .push((time, IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }));
@@ -374,17 +368,13 @@ fn delivery(incident: &Incident, receiver: &ReceiverRecord) -> Option<IncidentDe
 
 #[cfg(test)]
 mod tests {
-    use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+    use muster_log::{FleetEventKind, IncidentChange, IncidentKind};
 
     use super::*;
 
     fn lost(id: u64, severity: Severity) -> Arc<Incident> {
-        let event = FleetEvent {
-            kind: FleetEventKind::ClusterLost.into(),
-            severity: severity.into(),
-            time_us: id,
-            ..FleetEvent::default()
-        };
+        let time = LogTime::from_micros(id);
+        let event = Event { time, severity, ..Event::new(FleetEventKind::ClusterLost) };
         let update = IncidentUpdate::new(IncidentChange::Opened, event);
         let kind = IncidentKind::ClusterUnheard;
         Arc::new(Incident { id, kind, updates: vec![update], ..Incident::default() })

@@ -59,5 +59,5 @@ fn blamed_component(incident: &Incident) -> Option<Component> {
     let events = news.chain(starts).map(|update| &update.event);
     events
         .chain([incident.current_problem()])
-        .find_map(|event| Component::of_problem(&event.reason))
+        .find_map(|event| Component::of_problem(event.details.reported_problem()?))
 }

@@ -4,17 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use muster_log::{IncidentKind, RecordServerEvent, Severity};
+use muster_log::{RecordServerEvent, Severity};
 use muster_state::State;
-use muster_state::monitoring::muster_health::certificates::{Renewal, due_report};
+use muster_state::events::Certificate;
+use muster_state::monitoring::muster_health::certificates::{Renewal, due_report, with_incident};
 use tokio::time::Instant;
 
 use super::MemberHealth;
 use crate::Expiry;
-
-/// The names in the incidents that concern no single replica. Those about connectors are not decided here.
-pub const INSTALLATION: &str = "the installation";
-pub const PUBLIC_ADDRESS: &str = "the public address";
 
 /// Replicas notice the same expiry a moment apart.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
@@ -59,19 +56,6 @@ impl ExpiringCertificate {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Certificate {
-    /// Empty unless it belongs to one replica.
-    replica: String,
-    name: String,
-}
-
-impl Certificate {
-    fn of_group(name: &str) -> Certificate {
-        Certificate { replica: String::new(), name: name.to_owned() }
-    }
-}
-
 type Renewals = BTreeMap<Certificate, Renewal>;
 
 #[derive(Default)]
@@ -100,8 +84,7 @@ impl CertificateIncidents {
         let open = open_incidents(members, state);
         let wanted = wanted(self.expiring.clone(), &open);
         let certificates: BTreeSet<&Certificate> = wanted.keys().chain(&open).collect();
-        let report =
-            |it: &Certificate| due_report(state, &it.replica, &it.name, wanted.get(it).copied());
+        let report = |it: &Certificate| due_report(state, it, wanted.get(it).copied());
         certificates.into_iter().filter_map(report).collect()
     }
 }
@@ -111,9 +94,9 @@ fn expiring(members: &[MemberHealth]) -> Renewals {
     for member in members {
         for reported in member.observations.iter().flat_map(|own| &own.expiring) {
             let certificate = if reported.name == Expiry::PUBLIC_CERTIFICATE {
-                Certificate::of_group(PUBLIC_ADDRESS)
+                Certificate::PublicAddress
             } else {
-                Certificate { replica: member.name.clone(), name: reported.name.clone() }
+                Certificate::OfReplica { replica: member.name.clone(), name: reported.name.clone() }
             };
 
             let renewal = reported.renewal();
@@ -128,22 +111,14 @@ fn expiring(members: &[MemberHealth]) -> Renewals {
 
 /// Leaves out those of a replica that says nothing, or whose release reports them itself.
 fn open_incidents(members: &[MemberHealth], state: &State) -> BTreeSet<Certificate> {
-    let mut open = BTreeSet::new();
-    for incident in state.incidents().open_of(IncidentKind::Certificate) {
-        let event = incident.problem();
-        let is_decided_here = if event.subject.is_empty() {
-            [INSTALLATION, PUBLIC_ADDRESS].contains(&event.current.as_str())
-        } else {
-            members.iter().any(|it| it.name == event.subject && it.observations.is_some())
-        };
-        if is_decided_here {
-            open.insert(Certificate {
-                replica: event.subject.clone(),
-                name: event.current.clone(),
-            });
+    let is_decided_here = |certificate: &&Certificate| match certificate {
+        Certificate::Installation | Certificate::PublicAddress => true,
+        Certificate::Connector(_) => false,
+        Certificate::OfReplica { replica, .. } => {
+            members.iter().any(|it| it.name == *replica && it.observations.is_some())
         }
-    }
-    open
+    };
+    with_incident(state).filter(is_decided_here).cloned().collect()
 }
 
 /// A certificate keeps its own incident. All others share one, unless there is only one of them. The
@@ -152,7 +127,7 @@ fn wanted(expiring: Renewals, open: &BTreeSet<Certificate>) -> Renewals {
     let (mut wanted, others): (Renewals, Renewals) =
         expiring.into_iter().partition(|(certificate, _)| open.contains(certificate));
 
-    let shared = Certificate::of_group(INSTALLATION);
+    let shared = Certificate::Installation;
     if others.len() > 1 || open.contains(&shared) {
         let most_urgent = others.into_values().max_by_key(Renewal::urgency);
         wanted.extend(most_urgent.map(|renewal| (shared, renewal)));
@@ -166,29 +141,26 @@ fn wanted(expiring: Renewals, open: &BTreeSet<Certificate>) -> Renewals {
 mod tests {
     use super::*;
 
-    /// Each certificate is given by its replica, its name and the time of its expiry.
-    fn renewals(certificates: &[(&str, &str, i64)]) -> Renewals {
-        let entry = |(replica, name, time): &(&str, &str, i64)| {
-            let certificate =
-                Certificate { replica: (*replica).to_owned(), name: (*name).to_owned() };
-            (
-                certificate,
-                Renewal {
-                    severity: Severity::Warning,
-                    has_expired: false,
-                    expires_at: Some(*time),
-                },
-            )
+    fn of(replica: &str, name: &str) -> Certificate {
+        Certificate::OfReplica { replica: replica.to_owned(), name: name.to_owned() }
+    }
+
+    /// Each certificate is given with the time of its expiry.
+    fn renewals(certificates: &[(Certificate, i64)]) -> Renewals {
+        let renewal = |time| Renewal {
+            severity: Severity::Warning,
+            has_expired: false,
+            expires_at: Some(time),
         };
-        certificates.iter().map(entry).collect()
+        certificates.iter().map(|(it, time)| (it.clone(), renewal(*time))).collect()
     }
 
     #[test]
     fn several_certificates_share_one_incident_with_the_first_date_until_the_last_is_renewed() {
         let open = |renewals: &Renewals| renewals.keys().cloned().collect();
-        let one = renewals(&[("a", "peer", 1)]);
-        let three = renewals(&[("a", "peer", 1), ("b", "peer", 2), ("b", "api", 3)]);
-        let shared = renewals(&[("", INSTALLATION, 1)]);
+        let one = renewals(&[(of("a", "peer"), 1)]);
+        let three = renewals(&[(of("a", "peer"), 1), (of("b", "peer"), 2), (of("b", "api"), 3)]);
+        let shared = renewals(&[(Certificate::Installation, 1)]);
 
         assert_eq!(wanted(one.clone(), &BTreeSet::new()), one);
         assert_eq!(wanted(three.clone(), &BTreeSet::new()), shared);
@@ -196,7 +168,7 @@ mod tests {
         assert_eq!(wanted(Renewals::new(), &open(&shared)), Renewals::new());
         assert_eq!(
             wanted(three, &open(&one)),
-            renewals(&[("a", "peer", 1), ("", INSTALLATION, 2)])
+            renewals(&[(of("a", "peer"), 1), (Certificate::Installation, 2)])
         );
     }
 }

@@ -74,7 +74,7 @@ impl Replica {
             problems.push(HealthProblem::new(Kind::Unregistered, text));
         }
 
-        if state.incidents().find_open(IncidentKind::Backup, "").is_some() {
+        if state.incidents().find_open_of_group(IncidentKind::Backup).is_some() {
             let text =
                 "the scheduled backup was not written: see \"backup failed\" in the leader's log";
             problems.push(HealthProblem::new(Kind::BackupsFailing, text));

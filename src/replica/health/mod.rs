@@ -49,7 +49,7 @@ use tokio::time::Instant;
 
 pub use self::absences::Absence;
 use self::absences::Absences;
-pub use self::certificates::{CertificateIncidents, INSTALLATION, PUBLIC_ADDRESS};
+pub use self::certificates::CertificateIncidents;
 pub use self::clocks::CLOCK_SKEW_MAX_MS;
 pub use self::delays::Delays;
 pub use self::episodes::Episodes;

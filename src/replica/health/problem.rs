@@ -39,7 +39,7 @@ impl RecordedProblem<'_> {
         if incident.kind != IncidentKind::ReplicaProblem {
             return None;
         }
-        let kind = ProblemKind::with_label(&incident.problem().current)?;
+        let kind = ProblemKind::with_label(incident.problem().details.problem_label()?)?;
         let (replica, rest) = incident.subject.split_once(": ")?;
         let object = rest.strip_prefix(kind.topic())?.trim_start();
         Some(RecordedProblem {

@@ -2,20 +2,16 @@
 
 use std::time::Duration;
 
-use muster_log::{FleetEvent, IncidentBurst};
+use muster_log::IncidentBurst;
 
-use crate::events::event_id;
+use crate::events::{Event, event_id};
 use crate::incidents::Incidents;
 use crate::incidents::pages::{OWN_PAGES_MAX, SHARED_SUFFIX, new_burst};
 
 impl Incidents {
-    pub(crate) fn page_in_burst_at_level_3(
-        &mut self,
-        event: &FleetEvent,
-        period: Duration,
-    ) -> String {
+    pub(crate) fn page_in_burst_at_level_3(&mut self, event: &Event, period: Duration) -> String {
         let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
-        let age = event.time() - burst.start();
+        let age = event.time - burst.start();
         if age >= period {
             // A burst that directly follows a large one shares a page from its first incident.
             let is_continued = burst.count > OWN_PAGES_MAX && age < period.saturating_mul(2);

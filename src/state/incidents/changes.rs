@@ -7,8 +7,8 @@ use super::ReceiverSet;
 use super::{Incident, IncidentUpdate};
 use muster_hooks::mutant;
 use muster_log::{
-    AcknowledgeIncidents, FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label,
-    Rejection, RejectionKind, Severity,
+    AcknowledgeIncidents, FleetEventKind, IncidentChange, IncidentKind, Label, Rejection,
+    RejectionKind, Severity,
 };
 use muster_types::component::Component;
 
@@ -16,7 +16,7 @@ use super::IncidentHandler;
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
-use crate::events::{event_id, kind_name};
+use crate::events::{Closure, Details, Event, event_id, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::arrivals::ArrivalTable;
 use crate::level::Feature;
@@ -40,10 +40,10 @@ impl IncidentHandler<'_> {
         &mut self,
         kind: IncidentKind,
         subject: &str,
-        event: FleetEvent,
+        event: Event,
         cluster: Option<&Cluster>,
     ) {
-        if self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
+        if self.incidents.is_news(kind, subject, event.kind(), event.severity) {
             // Whoever has acknowledged that something will expire does not know yet that it has.
             let is_expiry = [FleetEventKind::LicenseExpired, FleetEventKind::CertificateExpired]
                 .contains(&event.kind());
@@ -62,11 +62,11 @@ impl IncidentHandler<'_> {
         &mut self,
         kind: IncidentKind,
         subject: &str,
-        event: FleetEvent,
+        event: Event,
         start: Start<'_>,
     ) {
         let Start { cluster, has_new_trouble, shared_page } = start;
-        self.close_if_more_severe(kind, subject, event.severity());
+        self.close_if_more_severe(kind, subject, event.severity);
 
         let inherited = cluster.and_then(|it| self.inherited_acknowledgement(kind, &event, it));
         let (id, change) = if let Some(incident) = self.incidents.find_open(kind, subject) {
@@ -85,7 +85,8 @@ impl IncidentHandler<'_> {
         let update = IncidentUpdate { page, has_new_trouble, ..IncidentUpdate::new(change, event) };
         self.add_update(id, update);
         if let Some(inherited) = inherited {
-            self.acknowledge(id, &inherited.principal, &inherited.reason);
+            let principal = inherited.principal.as_deref().unwrap_or_default();
+            self.acknowledge(id, principal, inherited.details.note().map(str::to_owned));
         }
         self.incidents.unrouted.push_back(id);
     }
@@ -97,7 +98,7 @@ impl IncidentHandler<'_> {
         if let Some(incident) = open
             && incident.severity() > severity
         {
-            let end = closure(incident, "downgraded", "a less severe incident replaces it");
+            let end = closure(incident, Closure::Downgraded, "a less severe incident replaces it");
             self.resolve(kind, subject, end);
         }
     }
@@ -107,7 +108,7 @@ impl IncidentHandler<'_> {
         &mut self,
         kind: IncidentKind,
         subject: &str,
-        event: &FleetEvent,
+        event: &Event,
         cluster: Option<&Cluster>,
     ) -> u64 {
         self.incidents.limit_subject(kind, subject);
@@ -129,40 +130,40 @@ impl IncidentHandler<'_> {
     fn inherited_acknowledgement(
         &self,
         kind: IncidentKind,
-        problem: &FleetEvent,
+        problem: &Event,
         cluster: &Cluster,
-    ) -> Option<FleetEvent> {
+    ) -> Option<Event> {
         let previous = self.incidents.of_subject(kind, &problem.subject).next_back()?;
         let is_still_unheard = kind == IncidentKind::ClusterUnheard
             && !previous.is_open()
             && previous.last_seen == self.arrivals.last_seen(cluster).known()
             && previous.opened() >= cluster.created_at
-            && previous.severity() >= problem.severity()
-            && has_trouble(previous, &problem.reason);
+            && previous.severity() >= problem.severity
+            && has_trouble(previous, problem);
         if is_still_unheard { previous.acknowledgement().cloned() } else { None }
     }
 
     /// Acknowledges an open incident. If it is acknowledged already, only a new note has an effect.
-    fn acknowledge(&mut self, id: u64, principal: &str, note: &str) {
+    fn acknowledge(&mut self, id: u64, principal: &str, note: Option<String>) {
         let Some(incident) = self.incidents.get(id).filter(|it| it.is_open()) else { return };
-        if incident.acknowledgement().is_some_and(|it| note.is_empty() || it.reason == note) {
+        if let Some(known) = incident.acknowledgement()
+            && (note.is_none() || known.details.note() == note.as_deref())
+        {
             return;
         }
 
-        let event = FleetEvent {
-            principal: principal.to_owned(),
-            ..general_event(FleetEventKind::IncidentAcknowledged, incident, note)
-        };
+        let details = Details::Acknowledged { problem: incident.problem().kind(), note };
+        let event = general_event(incident, details).by(principal);
         self.add_update(id, IncidentUpdate::new(IncidentChange::Acknowledged, event));
     }
 
     /// Resolves the open incident of a subject, if there is one.
-    pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
+    pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: Event) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
-        if end.duration().is_zero() {
-            end.set_duration(self.entry.time - incident.outage_start.unwrap_or(incident.opened()));
+        if end.duration.is_zero() {
+            end.duration = self.entry.time - incident.outage_start.unwrap_or(incident.opened());
         }
-        end.set_severity(Severity::Info);
+        end.severity = Severity::Info;
         self.add_update(incident.id, IncidentUpdate::new(IncidentChange::Resolved, end));
     }
 
@@ -171,8 +172,8 @@ impl IncidentHandler<'_> {
     pub(crate) fn update_all(
         &mut self,
         kind: IncidentKind,
-        problems: Vec<FleetEvent>,
-        end: impl Fn(&Incident) -> FleetEvent,
+        problems: Vec<Event>,
+        end: impl Fn(&Incident) -> Event,
     ) {
         let open = self.incidents.open_of(kind);
         let gone = open.filter(|incident| problems.iter().all(|it| it.subject != incident.subject));
@@ -187,7 +188,7 @@ impl IncidentHandler<'_> {
 
     /// Records the event, and addresses it to all receivers of the earlier updates.
     fn add_update(&mut self, id: u64, mut update: IncidentUpdate) {
-        let event = FleetEvent { incident: id, ..update.event };
+        let event = Event { incident: Some(id), ..update.event };
         update.event = self.events.append(self.entry, event).as_ref().clone();
         let Some(incident) = self.incidents.get(id) else { return };
 
@@ -219,7 +220,7 @@ impl IncidentHandler<'_> {
         });
     }
 
-    fn cluster_page(&mut self, event: &FleetEvent) -> String {
+    fn cluster_page(&mut self, event: &Event) -> String {
         if !self.entry.has(Feature::SeparateDeliveries) || mutant!(PageJoined) {
             return self.incidents.page_in_burst_at_level_3(event, self.grace);
         }
@@ -229,14 +230,14 @@ impl IncidentHandler<'_> {
 
 /// Whether an incident was about the component of this problem. Without a problem, or for an
 /// incident of an earlier feature level, that is assumed.
-fn has_trouble(incident: &Incident, problem: &str) -> bool {
-    let Some(component) = Component::of_problem(problem) else { return true };
-    let mut known = incident.troubles.iter().filter_map(|name| Component::named(name));
-    incident.troubles.is_empty() || known.any(|known| known.may_be(component))
+fn has_trouble(incident: &Incident, problem: &Event) -> bool {
+    let component = problem.details.reported_problem().and_then(Component::of_problem);
+    let Some(component) = component else { return true };
+    incident.troubles.is_empty() || incident.troubles.iter().any(|known| known.may_be(component))
 }
 
 /// The current page of an incident, if it has this severity. Only a new severity needs a new page.
-fn page_with_severity(incident: &Incident, severity: i32) -> Option<&str> {
+fn page_with_severity(incident: &Incident, severity: Severity) -> Option<&str> {
     let start = incident.updates.iter().rfind(|update| update.is_start())?;
     (start.event.severity == severity).then_some(start.page.as_str())
 }
@@ -245,7 +246,7 @@ fn page_with_severity(incident: &Incident, severity: i32) -> Option<&str> {
 pub(crate) fn new_incident(
     kind: IncidentKind,
     subject: &str,
-    event: &FleetEvent,
+    event: &Event,
     cluster: Option<&Cluster>,
     arrivals: &ArrivalTable,
 ) -> Incident {
@@ -274,29 +275,28 @@ pub fn describe_cluster(incident: &mut Incident, cluster: &Cluster) {
 }
 
 /// The end of an incident for which there is no other type of event.
-pub(crate) fn resolution(incident: &Incident, why: &str) -> FleetEvent {
-    general_event(FleetEventKind::IncidentResolved, incident, why)
+pub(crate) fn resolution(incident: &Incident, reason: &str) -> Event {
+    general_end(incident, None, reason)
 }
 
-/// As [`resolution`], if the problem may persist. `how` is a word such as `muted`, which people see
-/// in place of `resolved`.
-pub(crate) fn closure(incident: &Incident, how: &str, why: &str) -> FleetEvent {
-    FleetEvent { current: how.to_owned(), ..resolution(incident, why) }
+/// As [`resolution`], if the problem may persist.
+pub(crate) fn closure(incident: &Incident, closure: Closure, reason: &str) -> Event {
+    general_end(incident, Some(closure), reason)
 }
 
-/// An acknowledgement or resolution that fits every kind of incident. Its field `previous` names
-/// the kind of the problem.
-fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> FleetEvent {
+fn general_end(incident: &Incident, closure: Option<Closure>, reason: &str) -> Event {
+    let problem = incident.problem().kind();
+    general_event(incident, Details::Resolved { problem, closure, reason: reason.to_owned() })
+}
+
+/// An acknowledgement or a resolution, about the same subject as the problem of the incident.
+fn general_event(incident: &Incident, details: Details) -> Event {
     let problem = incident.problem();
-    FleetEvent {
-        kind: kind.into(),
-        subject: problem.subject.clone(),
+    Event {
         region: problem.region.clone(),
         tier: problem.tier.clone(),
-        previous: kind_name(problem.kind()),
-        reason: reason.to_owned(),
-        severity: Severity::Info.into(),
-        ..FleetEvent::default()
+        severity: Severity::Info,
+        ..Event::about(&problem.subject, details)
     }
 }
 
@@ -326,7 +326,7 @@ impl ReplicatedCommand for AcknowledgeIncidents {
         limits::check_text("note", &self.note, limits::NOTE_BYTES_MAX)?;
 
         for id in &self.ids {
-            state.incident_handler().acknowledge(*id, caller.name(), &self.note);
+            state.incident_handler().acknowledge(*id, caller.name(), non_empty(&self.note));
         }
         Ok(())
     }

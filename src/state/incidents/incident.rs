@@ -3,14 +3,16 @@
 
 use std::sync::LazyLock;
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Label, Severity};
+use muster_log::{IncidentChange, IncidentKind, Label, Severity};
 
 use super::{CLUSTER_KINDS, ReceiverSet};
+use crate::events::Event;
+use crate::fleet::health::alarm::Trouble;
 use crate::selector;
 use crate::time::LogTime;
 
 /// Stands in for the opening that a damaged record lacks.
-static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);
+static NO_EVENT: LazyLock<Event> = LazyLock::new(Event::default);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Incident {
@@ -36,16 +38,16 @@ pub struct Incident {
     /// How many earlier incidents with the same problem it replaces, because too many waited for a receiver.
     pub merged: u64,
     /// The troubles of the cluster about which the receivers know.
-    pub troubles: Vec<String>,
+    pub troubles: Vec<Trouble>,
     /// The current problem, if it has changed since the last start without notifying anybody.
-    pub latest_problem: Option<FleetEvent>,
+    pub latest_problem: Option<Event>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IncidentUpdate {
     pub change: IncidentChange,
     /// A copy, because the event log deletes old events.
-    pub event: FleetEvent,
+    pub event: Event,
     pub addressed: ReceiverSet,
     /// Those of the addressed receivers that have not got the update yet.
     pub pending: ReceiverSet,
@@ -71,23 +73,9 @@ pub struct UpdateProgress {
     pub(super) page: Option<String>,
 }
 
-/// Since when a cluster has sent no heartbeats, if that is the `problem`.
-pub fn silent_since(problem: &FleetEvent) -> Option<LogTime> {
-    let kinds = [FleetEventKind::ClusterMissing, FleetEventKind::ClusterLost];
-    if !kinds.contains(&problem.kind())
-        || !problem.reason.is_empty()
-        || problem.duration().is_zero()
-    {
-        return None;
-    }
-    // Before feature level 10, the duration is that of the absence.
-    let absence = if problem.absence().is_zero() { problem.duration() } else { problem.absence() };
-    (problem.time() - absence).known()
-}
-
 impl IncidentUpdate {
     /// An update that is addressed to nobody.
-    pub fn new(change: IncidentChange, event: FleetEvent) -> IncidentUpdate {
+    pub fn new(change: IncidentChange, event: Event) -> IncidentUpdate {
         IncidentUpdate { change, event, ..IncidentUpdate::default() }
     }
 
@@ -116,22 +104,22 @@ fn non_empty(text: &str) -> Option<&str> {
 
 impl Incident {
     /// The event of the last escalation, or of the opening.
-    pub fn problem(&self) -> &FleetEvent {
+    pub fn problem(&self) -> &Event {
         self.updates.iter().rfind(|it| it.is_start()).map_or(&NO_EVENT, |it| &it.event)
     }
 
     /// As [`Incident::problem`], with later changes that have notified nobody.
-    pub fn current_problem(&self) -> &FleetEvent {
+    pub fn current_problem(&self) -> &Event {
         self.latest_problem.as_ref().unwrap_or_else(|| self.problem())
     }
 
     /// The severity of an incident never decreases: a lower one opens a new incident.
     pub fn severity(&self) -> Severity {
-        self.problem().severity()
+        self.problem().severity
     }
 
     pub fn opened(&self) -> LogTime {
-        self.updates.first().map_or(LogTime::NEVER, |it| it.event.time())
+        self.updates.first().map_or(LogTime::NEVER, |it| it.event.time)
     }
 
     /// The last good heartbeat before the incident of a cluster.
@@ -140,10 +128,10 @@ impl Incident {
     }
 
     /// The last acknowledgement, unless the severity has increased or a new trouble has appeared since.
-    pub fn acknowledgement(&self) -> Option<&FleetEvent> {
+    pub fn acknowledgement(&self) -> Option<&Event> {
         let severity = self.severity();
         let reaches_severity =
-            |it: &&IncidentUpdate| it.is_start() && it.event.severity() == severity;
+            |it: &&IncidentUpdate| it.is_start() && it.event.severity == severity;
         let last_news = self.updates.iter().rposition(|it| it.has_new_trouble).unwrap_or(0);
         let later_updates =
             self.updates.iter().skip(last_news).skip_while(|it| !reaches_severity(it));
@@ -153,7 +141,7 @@ impl Incident {
             .map(|it| &it.event)
     }
 
-    pub fn resolution(&self) -> Option<&FleetEvent> {
+    pub fn resolution(&self) -> Option<&Event> {
         self.updates.last().filter(|it| it.change == IncidentChange::Resolved).map(|it| &it.event)
     }
 

@@ -42,7 +42,7 @@ impl Incidents {
 /// Finds the oldest incident whose receivers all wait for a later incident with the same problem
 /// and severity. Returns that incident, and the first later incident that stands for it.
 fn find_repetition(incidents: &[Arc<Incident>]) -> Option<(&Incident, &Incident)> {
-    let problem = |incident: &Incident| (incident.problem().kind, incident.severity());
+    let problem = |incident: &Incident| (incident.problem().kind(), incident.severity());
 
     for (position, incident) in incidents.iter().enumerate() {
         let pending = incident.pending();

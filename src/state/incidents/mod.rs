@@ -24,18 +24,19 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet, Vector};
 use muster_log::record::Kind;
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
-    IncidentRecords, Severity,
+    FleetEventKind, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind, IncidentRecords,
+    Severity,
 };
 use muster_system::saturating_cast;
 
 pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
-pub use self::incident::{Incident, IncidentUpdate, UpdateProgress, silent_since};
+pub use self::incident::{Incident, IncidentUpdate, UpdateProgress};
 pub use self::progress::{Recipient, addresses_of};
 pub use self::receiver_set::ReceiverSet;
-use crate::events::EventLog;
+use crate::events::{Event, EventLog};
 use crate::fleet::arrivals::ArrivalTable;
+use crate::fleet::health::alarm::Trouble;
 use crate::level::AppliedEntry;
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
@@ -144,7 +145,12 @@ impl Incidents {
         severity: Severity,
     ) -> bool {
         let known = self.find_open(kind, subject).map(|it| it.problem());
-        known.is_none_or(|known| (known.kind(), known.severity()) != (event, severity))
+        known.is_none_or(|known| (known.kind(), known.severity) != (event, severity))
+    }
+
+    /// The open incident of a kind that has no subject, such as that about the license.
+    pub fn find_open_of_group(&self, kind: IncidentKind) -> Option<&Arc<Incident>> {
+        self.open_of(kind).next()
     }
 
     /// Notes that an incident is *calm*: its problem is absent, but the incident is still open.
@@ -175,10 +181,12 @@ impl Incidents {
     }
 
     /// Notes the current problem of an open incident, without notifying anybody.
-    pub(crate) fn note_problem(&mut self, id: u64, problem: FleetEvent) {
+    pub(crate) fn note_problem(&mut self, id: u64, problem: Event) {
         let Some(known) = self.get(id).map(|it| it.current_problem()) else { return };
-        let is_known = known.kind == problem.kind && known.reason == problem.reason;
-        if !is_known || silent_since(&problem) > silent_since(known) {
+        let is_known = known.kind() == problem.kind()
+            && known.details.reported_problem() == problem.details.reported_problem()
+            && known.details.expiry_date() == problem.details.expiry_date();
+        if !is_known || problem.silent_since() > known.silent_since() {
             self.change(id, |incident| incident.latest_problem = Some(problem));
         }
     }
@@ -192,10 +200,10 @@ impl Incidents {
     }
 
     /// Notes that receivers know about these troubles of an incident's cluster.
-    pub(crate) fn add_troubles<'a>(&mut self, id: u64, names: impl IntoIterator<Item = &'a str>) {
+    pub(crate) fn add_troubles(&mut self, id: u64, troubles: impl IntoIterator<Item = Trouble>) {
         self.change(id, |incident| {
-            incident.troubles.extend(names.into_iter().map(str::to_owned));
-            incident.troubles.sort();
+            incident.troubles.extend(troubles);
+            incident.troubles.sort_by_key(|trouble| trouble.name());
             incident.troubles.dedup();
         });
     }
@@ -310,7 +318,7 @@ impl Incidents {
         if !incident.pending().is_empty() {
             indexing.apply(&mut self.undelivered, incident.id);
         } else if let Some(end) = incident.resolution() {
-            indexing.apply(&mut self.finished, (end.time(), incident.id));
+            indexing.apply(&mut self.finished, (end.time, incident.id));
         }
 
         for update in &incident.updates {

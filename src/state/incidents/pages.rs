@@ -11,12 +11,12 @@
 
 use std::time::Duration;
 
-use muster_log::{FleetEvent, IncidentBurst, IncidentKind};
+use muster_log::{IncidentBurst, IncidentKind, Severity};
 
 use super::progress::{progress_mut, queue_update};
 use super::{Incidents, ReceiverSet};
 use crate::LogTime;
-use crate::events::event_id;
+use crate::events::{Event, event_id};
 use crate::time::DurationExt as _;
 
 /// How many incidents of a burst get their own page.
@@ -32,9 +32,9 @@ pub(crate) const SHARED_SUFFIX: &str = "-group";
 impl Incidents {
     /// The page of a cluster's incident that reaches the severity of this event. The first incidents
     /// of a burst get their own pages, and the others share pages. A burst lasts for `period`.
-    pub(super) fn page_in_burst(&mut self, event: &FleetEvent, period: Duration) -> String {
+    pub(super) fn page_in_burst(&mut self, event: &Event, period: Duration) -> String {
         let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
-        if event.time() - burst.start() >= period {
+        if event.time - burst.start() >= period {
             *burst = new_burst(event);
         }
         burst.count = burst.count.saturating_add(1);
@@ -48,7 +48,8 @@ impl Incidents {
 
     /// Finds or adds the burst of a severity, so the result is never `None`. The bursts stay sorted
     /// by severity.
-    pub(crate) fn burst_mut(&mut self, severity: i32) -> Option<&mut IncidentBurst> {
+    pub(crate) fn burst_mut(&mut self, severity: Severity) -> Option<&mut IncidentBurst> {
+        let severity = i32::from(severity);
         let at = match self.bursts.binary_search_by_key(&severity, |burst| burst.severity) {
             Ok(at) => at,
             Err(at) => {
@@ -106,15 +107,16 @@ impl Incidents {
 }
 
 /// The key of the burst's shared page. The event starts a new page if none is open.
-fn shared_page(burst: &mut IncidentBurst, event: &FleetEvent, period: Duration) -> String {
-    if burst.page.is_empty() || event.time() >= burst.page_until() {
+fn shared_page(burst: &mut IncidentBurst, event: &Event, period: Duration) -> String {
+    if burst.page.is_empty() || event.time >= burst.page_until() {
         let window = GROUPING_WINDOW_MAX.min(period.divided_by(GROUPING_WINDOWS_PER_BURST));
         burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
-        burst.set_page_until(event.time() + window);
+        burst.set_page_until(event.time + window);
     }
     burst.page.clone()
 }
 
-pub(crate) fn new_burst(first: &FleetEvent) -> IncidentBurst {
-    IncidentBurst { severity: first.severity, ..IncidentBurst::default() }.with_start(first.time())
+pub(crate) fn new_burst(first: &Event) -> IncidentBurst {
+    IncidentBurst { severity: first.severity.into(), ..IncidentBurst::default() }
+        .with_start(first.time)
 }

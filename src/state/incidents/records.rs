@@ -3,6 +3,8 @@
 use muster_log as log;
 
 use super::{Incident, IncidentUpdate, ReceiverSet, UpdateProgress};
+use crate::events::Event;
+use crate::fleet::health::alarm::Trouble;
 
 impl Incident {
     pub(super) fn load(record: log::Incident) -> Incident {
@@ -19,8 +21,8 @@ impl Incident {
             reported_labels: record.reported_labels,
             updates: record.updates.into_iter().map(IncidentUpdate::load).collect(),
             merged: record.merged,
-            troubles: record.troubles,
-            latest_problem: record.latest_problem,
+            troubles: record.troubles.iter().map(|name| Trouble::named(name)).collect(),
+            latest_problem: record.latest_problem.map(Event::load),
         }
     }
 
@@ -35,8 +37,8 @@ impl Incident {
             reported_labels: self.reported_labels,
             updates: self.updates.into_iter().map(IncidentUpdate::into_record).collect(),
             merged: self.merged,
-            troubles: self.troubles,
-            latest_problem: self.latest_problem,
+            troubles: self.troubles.iter().map(|trouble| trouble.name().to_owned()).collect(),
+            latest_problem: self.latest_problem.as_ref().map(Event::record),
             ..log::Incident::default()
         };
         record
@@ -56,7 +58,7 @@ impl IncidentUpdate {
         };
         IncidentUpdate {
             change: record.change(),
-            event: record.event.unwrap_or_default(),
+            event: record.event.map(Event::load).unwrap_or_default(),
             addressed: ReceiverSet(record.addressed),
             pending: ReceiverSet(record.pending),
             page: record.page,
@@ -75,7 +77,7 @@ impl IncidentUpdate {
         };
         log::IncidentUpdate {
             change: self.change.into(),
-            event: Some(self.event),
+            event: Some(self.event.record()),
             addressed: self.addressed.0,
             pending: self.pending.0,
             page: self.page,

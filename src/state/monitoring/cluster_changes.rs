@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEventKind, Severity};
 use muster_system::saturating_cast;
 
 use super::Monitor;
 use crate::auth::principal::Principal;
-use crate::events::cluster_event;
+use crate::events::{Details, Event};
 use crate::fleet::Cluster;
 use crate::fleet::arrivals::ArrivalTable;
 use crate::fleet::attributes::Attributes;
@@ -18,9 +18,8 @@ impl Monitor<'_> {
     pub(crate) fn register(&mut self, id: &str, cluster: Cluster, principal: &Principal) {
         let attributes = self.fleet.deleted_attributes.remove(id).map(|(_, attributes)| attributes);
         let cluster = Cluster { attributes, ..cluster };
-        let event = cluster_event(FleetEventKind::ClusterRegistered, id, &cluster);
-        let principal = principal.name().to_owned();
-        self.record_event(FleetEvent { principal, ..event });
+        let event = Event::of_cluster(id, &cluster, FleetEventKind::ClusterRegistered);
+        self.record_event(event.by(principal.name()));
         let id = Arc::from(id);
         self.fleet.changes.add(&id);
         self.fleet.insert(id, cluster);
@@ -34,11 +33,8 @@ impl Monitor<'_> {
         self.fleet.keep_history([(&id, &cluster)], self.entry);
         self.fleet.arrivals.remove(&cluster);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
-        self.record_deletion(FleetEvent {
-            principal: principal.name().to_owned(),
-            severity: severity.into(),
-            ..cluster_event(FleetEventKind::ClusterDeleted, &id, &cluster)
-        });
+        let event = Event::of_cluster(&id, &cluster, FleetEventKind::ClusterDeleted);
+        self.record_deletion(event.by(principal.name()).with_severity(severity));
     }
 
     pub(crate) fn delete_all(&mut self, principal: &Principal) {
@@ -52,12 +48,9 @@ impl Monitor<'_> {
         self.fleet.counts = ClusterCounts::default();
         self.resolve_all_clusters(principal.name());
         self.fleet.all_changed();
-        self.record_event(FleetEvent {
-            kind: FleetEventKind::ClusterDeleted.into(),
-            count: saturating_cast::<u64>(clusters.len()),
-            principal: principal.name().to_owned(),
-            ..FleetEvent::default()
-        });
+        let clusters = saturating_cast::<u64>(clusters.len());
+        let details = Details::Counted { kind: FleetEventKind::ClusterDeleted, clusters };
+        self.record_event(Event::new(details).by(principal.name()));
     }
 
     pub(crate) fn set_attributes(

@@ -5,15 +5,13 @@
 
 use std::time::Duration;
 
-use muster_log::{
-    ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
-    RejectionKind,
-};
+use muster_log::{ConfigureMonitoring, DeclareOutage, EvaluateFleet, Rejection, RejectionKind};
 use muster_system::saturating_cast;
 
 use crate::access::{AccessRule, FLEET_CHANGE};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::events::{Details, Event};
 use crate::fleet::health::timeline::Outage;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
@@ -131,14 +129,8 @@ impl ReplicatedCommand for DeclareOutage {
         state.monitoring.outages = outages;
         state.monitor().excuse_absences(&declared.region, Outage { start, end });
 
-        let event = FleetEvent {
-            kind: FleetEventKind::ServerUnavailable.into(),
-            subject: declared.region.clone(),
-            region: declared.region.clone(),
-            reason: "declared".to_owned(),
-            principal: caller.name().to_owned(),
-            ..FleetEvent::default()
-        };
+        let details = Details::Unavailable { is_declared: true };
+        let event = Event::of_region(&declared.region, details).by(caller.name());
         state.events.record(state.entry(), event.with_duration(end - start));
         state.fleet.all_changed();
         Ok(())

@@ -35,14 +35,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_log::record::Kind;
-use muster_log::{self as log, FleetEvent, GroupMemberState, MonitoringRecord};
+use muster_log::{self as log, GroupMemberState, MonitoringRecord};
 
 use self::evidence::absence::GRACE_DEFAULT;
 use self::muster_health::own_outages::Outages;
 use self::muster_health::own_timeline;
 use self::silences::planned::PlannedSilences;
 use crate::earlier_levels::monitoring::level2::Level2Alerts;
-use crate::events::EventLog;
+use crate::events::{Event, EventLog};
 use crate::fleet::arrivals::ArrivalTable;
 use crate::fleet::health::timeline::Timeline;
 use crate::fleet::{Cluster, Fleet};
@@ -177,7 +177,7 @@ impl Monitor<'_> {
         }
     }
 
-    pub(crate) fn record_event(&mut self, event: FleetEvent) {
+    pub(crate) fn record_event(&mut self, event: Event) {
         self.events.record(self.entry, event);
     }
 }

@@ -1,9 +1,10 @@
 //! Sentences about events and states, for people.
 
-use muster_log::{Downtime, DowntimeCause, FleetEvent, FleetEventKind as Kind};
+use muster_log::{Downtime, DowntimeCause, FleetEventKind as Kind};
 use muster_types::component::Component;
 
 use super::Evaluator;
+use crate::events::{Certificate, Details, Event, Outage, OutageStage, kind_name};
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
@@ -11,85 +12,143 @@ use crate::texts::format_seconds;
 use crate::time::LogTime;
 pub use muster_types::component::LOCKED_OUT;
 
-/// The reason of a quorum alert whose sender cannot tell whether the other voters are down.
-pub const CUT_OFF: &str = "cut off";
-
-/// Replaces the state of a cluster that was not heard for a long time, most of which is excused.
-pub const UNOBSERVED: &str = "UNOBSERVED";
-
 /// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
-#[expect(clippy::too_many_lines, reason = "one sentence for each kind of event")]
-pub fn event_sentence(event: &FleetEvent) -> String {
-    let FleetEvent { subject, previous, current, reason, count, incident, principal, .. } = event;
-    let clusters = match (count, event.region.as_str()) {
-        (0, _) => format!("cluster {subject}"),
-        (1, "") => "1 more cluster".to_owned(),
-        (count, "") => format!("{count} more clusters"),
-        (count, region) => format!("{count} more clusters in region {region}"),
-    };
-    let are = if *count > 1 { "are" } else { "is" };
-    let duration = format_seconds(event.duration().as_secs());
-    let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    let silent = silent_sender_note(event);
-    let hint = match event.unreachable.as_str() {
-        "" => silent,
-        names => {
-            format!("{silent}; it may use only the address of an unreachable replica ({names})")
-        }
-    };
+pub fn event_sentence(event: &Event) -> String {
+    let subject = &event.subject;
+    let cluster = format!("cluster {subject}");
+    let duration = format_seconds(event.duration.as_secs());
 
-    match event.kind() {
-        Kind::Unspecified => "unknown event".to_owned(),
-        Kind::ClusterRegistered => format!("{clusters} registered"),
-        Kind::ClusterSilent => format!("{clusters} sent no heartbeat since the registration"),
-        Kind::ClusterFirstHeartbeat => format!("{clusters} sent the first heartbeat"),
-        Kind::ClusterLate if !reason.is_empty() => {
-            format!("{clusters} {are} {current}: {}", problem_sentence(reason))
+    match &event.details {
+        Details::Plain(kind) => plain_sentence(*kind, &cluster, subject, &duration),
+        Details::Other(record) => plain_sentence(record.kind(), &cluster, subject, &duration),
+        Details::Counted { kind, clusters } => counted_sentence(*kind, *clusters, &event.region),
+        Details::Outage(outage) => outage_sentence(outage, &cluster, "is", &duration),
+        Details::Recovered { from, to } if event.duration.is_zero() => {
+            format!("{cluster} sent a heartbeat: {}, was {}", to.name(), from.name())
         }
-        Kind::ClusterMissing | Kind::ClusterLost if !reason.is_empty() => {
-            format!("{clusters} {are} {}", outage_sentence(reason))
+        Details::Recovered { from, to } => {
+            format!("{cluster} is back after {duration}: {}, was {}", to.name(), from.name())
         }
-        Kind::ClusterDown => format!("{clusters} {are} {}", outage_sentence(reason)),
-        Kind::ClusterLate => {
-            format!("{clusters} {are} LATE: {}{hint}", missing(event.missed.max(1)))
+        Details::VersionChanged { from, .. } if from.is_empty() => {
+            format!("{cluster} changed version")
         }
-        Kind::ClusterMissing => {
-            format!("{clusters} {are} MISSING: {}{hint}", missing(event.missed.max(2)))
+        Details::VersionChanged { from, to } => {
+            format!("{cluster} changed from version {from} to {to}")
         }
-        Kind::ClusterLost => {
-            format!("{clusters} {are} LOST: {}{hint}", missing(event.missed.max(3)))
+        Details::AuthChanged { is_on: true } => format!("{cluster} turned auth on"),
+        Details::AuthChanged { is_on: false } => format!("{cluster} turned auth off"),
+        Details::Updated { change } => format!("{cluster} updated{}", after(": ", change)),
+        Details::Unprotected { reason, .. } => {
+            format!("{cluster} is unprotected{}", after(": ", reason))
         }
-        Kind::ClusterUnobserved => format!(
-            "{clusters} is unobserved: no heartbeat for {duration}, in which it may not have \
-             reached Muster"
+        Details::ProbeWarning { warning } => {
+            format!("{cluster} has a warning{}", after(": ", warning))
+        }
+        Details::SilenceStarted { target, reason } => {
+            format!("{} started for {duration}{}", silence(subject, target), after(": ", reason))
+        }
+        Details::SilenceEnded { target } => format!("{} ended", silence(subject, target)),
+        Details::Disruption { kind, troubled, total, problem } => {
+            disruption_sentence(*kind, subject, *troubled, *total, problem)
+        }
+        Details::Unavailable { is_declared: true } => {
+            let scope =
+                if subject.is_empty() { "all clusters" } else { &format!("region {subject}") };
+            format!(
+                "an outage of {duration} was declared for {scope}: heartbeats in this time are excused"
+            )
+        }
+        Details::Unavailable { is_declared: false } => {
+            format!("Muster was unavailable for {duration}: heartbeats in this time are excused")
+        }
+        Details::LicenseEnding { days_left: 0, end } => {
+            format!("the license has ended{}: renew it", after(", at ", end))
+        }
+        Details::LicenseEnding { days_left, end } => {
+            format!(
+                "the license ends in less than {days_left} days{}: renew it",
+                after(", at ", end)
+            )
+        }
+        Details::QuotaNear { .. } => {
+            "80 % of the allowed number of clusters are registered".to_owned()
+        }
+        Details::Quarantined { witness: Some(witness) } => format!(
+            "Muster's volumes have gone back in time, as {witness} shows, so later locks and \
+             changes are lost: follow the runbook \"Restored volumes\""
         ),
+        Details::Quarantined { witness: None } => {
+            "the group was restored: muster restore status lists what is left to do".to_owned()
+        }
+        Details::Member { kind, .. } => plain_sentence(*kind, &cluster, subject, &duration),
+        Details::BackupSucceeded { name } => format!("replica {subject} wrote the backup {name}"),
+        Details::BackupFailed { cause } => {
+            let cause = cause.as_deref().unwrap_or("see its log");
+            format!("replica {subject} cannot write a backup: {cause}")
+        }
+        Details::CertificateExpiry { certificate, has_expired, date } => {
+            certificate_sentence(certificate, *has_expired, date.as_deref())
+        }
+        Details::ReceiverFailing { error } => {
+            format!("receiver {subject} misses notifications{}", after(": ", error))
+        }
+        Details::ReplicaProblem { text, .. } if subject.is_empty() => text.clone(),
+        Details::ReplicaProblem { text, .. } => format!("replica {subject}: {text}"),
+        Details::ConnectorFailing { .. } => {
+            format!("nobody can sign in through the connector {subject}")
+        }
+        Details::QuorumLost { reporter, is_cut_off: true } => format!(
+            "replica {reporter} gets no response from the other voters, which may still be serving"
+        ),
+        Details::QuorumLost { reporter, is_cut_off: false } => format!(
+            "replica {reporter} finds no majority of the voters, so logins, heartbeats and alerts \
+             have stopped"
+        ),
+        Details::Acknowledged { problem, .. } | Details::Resolved { problem, .. } => {
+            update_sentence(event, format!("{} {subject}", kind_name(*problem)).trim_end())
+        }
+    }
+}
+
+/// Describes an acknowledgement or a general end. `topic` says what the incident is about.
+pub fn update_sentence(event: &Event, topic: &str) -> String {
+    let incident = format!("incident {} ({topic})", event.incident.unwrap_or(0));
+    match &event.details {
+        Details::Acknowledged { note, .. } => {
+            format!(
+                "{incident} was acknowledged{}{}",
+                after(" by ", &event.principal),
+                after(": ", note)
+            )
+        }
+        Details::Resolved { closure, reason, .. } => {
+            let ends = if closure.is_none() { "is resolved" } else { "ends without a recovery" };
+            format!(
+                "{incident} {ends} after {}: {reason}",
+                format_seconds(event.duration.as_secs())
+            )
+        }
+        _ => event_sentence(event),
+    }
+}
+
+/// The kinds whose sentences need no details. `clusters` names one cluster, or counts several.
+fn plain_sentence(kind: Kind, clusters: &str, subject: &str, duration: &str) -> String {
+    match kind {
+        Kind::ClusterRegistered => format!("{clusters} registered"),
+        Kind::ClusterFirstHeartbeat => format!("{clusters} sent the first heartbeat"),
         Kind::ClusterRestarting => {
             format!("{clusters} sends heartbeats as if it restarts again and again")
         }
-        Kind::ClusterRecovered if !event.duration().is_zero() => {
-            format!("{clusters} {are} back after {duration}: {current}, was {previous}")
-        }
-        Kind::ClusterRecovered if previous.is_empty() => {
-            format!("{clusters} sent heartbeats again")
-        }
-        Kind::ClusterRecovered => {
-            format!("{clusters} sent a heartbeat: {current}, was {previous}")
-        }
+        Kind::ClusterRecovered => format!("{clusters} sent heartbeats again"),
         Kind::ClusterFlappingStarted => format!("{clusters} changes its state often"),
         Kind::ClusterFlappingEnded => {
             format!("{clusters} does not change its state often any more")
         }
-        Kind::ClusterVersionChanged if previous.is_empty() => format!("{clusters} changed version"),
-        Kind::ClusterVersionChanged => {
-            format!("{clusters} changed from version {previous} to {current}")
-        }
-        Kind::ClusterAuthChanged => format!("{clusters} turned auth {current}"),
-        Kind::ClusterSecretRejected => {
-            format!("a heartbeat for {clusters} had a wrong secret")
-        }
-        Kind::ClusterUnprotected => format!("{clusters} is unprotected{because}"),
-        Kind::ClusterProbeWarning => format!("{clusters} has a warning{because}"),
-        Kind::ClusterUpdated => format!("{clusters} updated{because}"),
+        Kind::ClusterVersionChanged => format!("{clusters} changed version"),
+        Kind::ClusterAuthChanged => format!("{clusters} turned auth on or off"),
+        Kind::ClusterSecretRejected => format!("a heartbeat for {clusters} had a wrong secret"),
+        Kind::ClusterUpdated => format!("{clusters} updated"),
         Kind::ClusterDeleted => format!("{clusters} deleted"),
         Kind::UnknownClusterHeartbeat => {
             format!(
@@ -99,55 +158,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::MaintenanceOverrun => {
             format!("{clusters} had a problem at the end of the maintenance")
         }
-        Kind::QuotaNear => "80 % of the allowed number of clusters are registered".to_owned(),
-        Kind::MaintenanceStarted => {
-            format!(
-                "{} of {} started for {duration}{because}",
-                maintenance(subject),
-                all_if_empty(current)
-            )
-        }
-        Kind::MaintenanceEnded => {
-            format!("{} of {} ended", maintenance(subject), all_if_empty(previous))
-        }
-        Kind::RegionDisrupted => {
-            let common = common_problem(reason);
-            format!("most clusters {} have problems: {}{common}", in_region(subject), share(event))
-        }
-        Kind::RegionRecovered => format!(
-            "the disruption of the clusters {} is over; still with problems: {count}",
-            in_region(subject)
-        ),
-        Kind::FleetDisrupted if !reason.is_empty() => format!(
-            "most clusters of the fleet have problems: {}{}",
-            share(event),
-            common_problem(reason)
-        ),
-        Kind::FleetDisrupted => format!(
-            "most clusters of the fleet have problems: {}; check the network to Muster",
-            share(event)
-        ),
-        Kind::FleetRecovered => {
-            format!("the disruption of the fleet is over; clusters still with problems: {count}")
-        }
         Kind::LeaderChanged => format!("new leader, heartbeats were delayed for up to {duration}"),
-        Kind::ServerUnavailable if !reason.is_empty() => format!(
-            "an outage of {duration} was declared for {}: heartbeats in this time are excused",
-            if subject.is_empty() {
-                "all clusters".to_owned()
-            } else {
-                format!("region {subject}")
-            }
-        ),
-        Kind::ServerUnavailable => {
-            format!("Muster was unavailable for {duration}: heartbeats in this time are excused")
-        }
-        Kind::LicenseExpiring => {
-            let at = if reason.is_empty() { String::new() } else { format!(", at {reason}") };
-            format!("the license ends in less than {current} days{at}: renew it")
-        }
-        Kind::LicenseExpired if reason.is_empty() => "the license has ended: renew it".to_owned(),
-        Kind::LicenseExpired => format!("the license has ended, at {reason}: renew it"),
         Kind::MemberJoined => format!("replica {subject} joined the group"),
         Kind::MemberPromoted => format!("replica {subject} votes"),
         Kind::MemberRemoved => format!("replica {subject} was removed from the group"),
@@ -163,84 +174,129 @@ pub fn event_sentence(event: &FleetEvent) -> String {
                 .to_owned()
         }
         Kind::LicenseChanged => "license changed".to_owned(),
-        Kind::RestoreQuarantined if !current.is_empty() => format!(
-            "Muster's volumes have gone back in time, as {current} shows, so later locks and \
-             changes are lost: follow the runbook \"Restored volumes\""
-        ),
-        Kind::RestoreQuarantined => {
-            "the group was restored: muster restore status lists what is left to do".to_owned()
-        }
         Kind::RestoreConfirmed => "restore confirmed".to_owned(),
         Kind::PolicyChanged => format!("policy {subject} changed"),
         Kind::PolicyRemoved => format!("policy {subject} removed"),
         Kind::UserLocked => format!("{subject} locked"),
         Kind::UserUnlocked => format!("{subject} unlocked"),
-        Kind::BackupSucceeded => format!("replica {subject} wrote the backup {current}"),
-        Kind::BackupFailed if current.is_empty() => {
-            format!("replica {subject} cannot write a backup: see its log")
-        }
-        Kind::BackupFailed => format!("replica {subject} cannot write a backup: {current}"),
-        Kind::CertificateExpiring | Kind::CertificateExpired => certificate_sentence(event),
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
-        Kind::ReceiverFailing => format!("receiver {subject} misses notifications{because}"),
-        Kind::ReplicaProblem if subject.is_empty() => reason.clone(),
-        Kind::ReplicaProblem => format!("replica {subject}{because}"),
-        Kind::ConnectorFailing => format!("nobody can sign in through the connector {subject}"),
-        Kind::QuorumLost if event.reason == CUT_OFF => format!(
-            "replica {current} gets no response from the other voters, which may still be serving"
-        ),
-        Kind::QuorumLost => format!(
-            "replica {current} finds no majority of the voters, so logins, heartbeats and alerts \
-             have stopped"
-        ),
         Kind::QuorumRestored => {
             format!("Muster has a majority of its voters again after {duration}")
         }
-        Kind::IncidentAcknowledged => {
-            let by = if principal.is_empty() { String::new() } else { format!(" by {principal}") };
-            format!("incident {incident} ({}) was acknowledged{by}{because}", topic(event))
+        _ => "unknown event".to_owned(),
+    }
+}
+
+fn counted_sentence(kind: Kind, count: u64, region: &str) -> String {
+    let clusters = match (count, region) {
+        (1, "") => "1 more cluster".to_owned(),
+        (_, "") => format!("{count} more clusters"),
+        _ => format!("{count} more clusters in region {region}"),
+    };
+    let verb = if count > 1 { "are" } else { "is" };
+    match OutageStage::of_kind(kind) {
+        Some(stage) => outage_sentence(&Outage::at(stage), &clusters, verb, ""),
+        None => plain_sentence(kind, &clusters, "", ""),
+    }
+}
+
+fn outage_sentence(outage: &Outage, clusters: &str, is: &str, duration: &str) -> String {
+    let stage = outage.stage.name();
+    let least_missed = match (outage.stage, &outage.problem) {
+        (OutageStage::NeverHeard, _) => {
+            return format!("{clusters} sent no heartbeat since the registration");
         }
-        Kind::IncidentResolved => {
-            let ends = if current.is_empty() { "is resolved" } else { "ends without a recovery" };
-            format!("incident {incident} ({}) {ends} after {duration}{because}", topic(event))
+        (OutageStage::Unobserved, _) => {
+            return format!(
+                "{clusters} is unobserved: no heartbeat for {duration}, in which it may not have \
+                 reached Muster"
+            );
+        }
+        (OutageStage::Late, Some(problem)) => {
+            return format!("{clusters} {is} {stage}: {}", problem_sentence(problem));
+        }
+        (_, Some(problem)) => {
+            let title = Component::of_problem(problem).map_or("down", Component::title);
+            return format!("{clusters} {is} {title}; {}", problem_sentence(problem));
+        }
+        (OutageStage::Down, None) => return format!("{clusters} {is} down"),
+        (OutageStage::Late, None) => 1,
+        (OutageStage::Missing, None) => 2,
+        (OutageStage::Lost, None) => 3,
+    };
+
+    let missing = missing(outage.missed.max(least_missed));
+    let sentence = format!("{clusters} {is} {stage}: {missing}{}", silent_sender_note(outage));
+    if outage.unreachable_replicas.is_empty() {
+        return sentence;
+    }
+    let names = outage.unreachable_replicas.join(", ");
+    format!("{sentence}; it may use only the address of an unreachable replica ({names})")
+}
+
+#[expect(clippy::ref_option, reason = "the field is passed on as it is")]
+fn disruption_sentence(
+    kind: Kind,
+    region: &str,
+    troubled: u64,
+    total: Option<u64>,
+    problem: &Option<String>,
+) -> String {
+    let share = match total {
+        Some(total) => format!("{troubled} of {total} at first"),
+        None => troubled.to_string(),
+    };
+    let report = after("; the most common report is: ", problem);
+    let in_region =
+        if region.is_empty() { "without a region" } else { &format!("in region {region}") };
+
+    match kind {
+        Kind::RegionDisrupted => {
+            format!("most clusters {in_region} have problems: {share}{report}")
+        }
+        Kind::RegionRecovered => format!(
+            "the disruption of the clusters {in_region} is over; still with problems: {troubled}"
+        ),
+        Kind::FleetDisrupted if problem.is_none() => {
+            format!(
+                "most clusters of the fleet have problems: {share}; check the network to Muster"
+            )
+        }
+        Kind::FleetDisrupted => {
+            format!("most clusters of the fleet have problems: {share}{report}")
+        }
+        _ => {
+            format!("the disruption of the fleet is over; clusters still with problems: {troubled}")
         }
     }
 }
 
-fn certificate_sentence(event: &FleetEvent) -> String {
-    let FleetEvent { subject, current, reason: date, .. } = event;
-    let certificate = if subject.is_empty() {
-        format!("the certificate of {current}")
-    } else {
-        format!("{current} of replica {subject}")
+fn certificate_sentence(
+    certificate: &Certificate,
+    has_expired: bool,
+    date: Option<&str>,
+) -> String {
+    let certificate = match certificate {
+        Certificate::OfReplica { replica, name } => format!("{name} of replica {replica}"),
+        other => format!("the certificate of {}", other.name()),
     };
-
-    if date.is_empty() {
-        format!("{certificate} expires soon or has expired: renew it")
-    } else if event.kind() == Kind::CertificateExpired {
-        format!("{certificate} has expired, at {date}: renew it now")
-    } else {
-        format!("{certificate} expires soon, at {date}: renew it")
+    match date {
+        None => format!("{certificate} expires soon or has expired: renew it"),
+        Some(date) if has_expired => format!("{certificate} has expired, at {date}: renew it now"),
+        Some(date) => format!("{certificate} expires soon, at {date}: renew it"),
     }
 }
 
 /// Follows the statement that heartbeats are missing.
-pub fn silent_sender_note(event: &FleetEvent) -> String {
-    let note = match event.cause() {
+pub fn silent_sender_note(outage: &Outage) -> String {
+    let note = match outage.cause {
         DowntimeCause::ManagingAgentSilent => {
             "; its agent is silent, so the cluster may be down, and locks and policies do not arrive"
         }
         DowntimeCause::AgentSilent => "; its agent is silent, so the cluster may be down",
-        DowntimeCause::Unspecified
-        | DowntimeCause::Problem
-        | DowntimeCause::PachdSilent
-        | DowntimeCause::Excused
-        | DowntimeCause::NotStarted => "",
+        _ => "",
     };
-    if event.last_problem.is_empty() {
-        return note.to_owned();
-    }
-    format!("{note}; its last reported problem was: {}", event.last_problem)
+    format!("{note}{}", after("; its last reported problem was: ", &outage.last_problem))
 }
 
 /// Empty if the cause was not recorded.
@@ -254,16 +310,6 @@ pub fn downtime_cause(downtime: &Downtime) -> &str {
         DowntimeCause::Excused => "Muster could not receive heartbeats",
         DowntimeCause::NotStarted => "the cluster had not sent its first heartbeat",
     }
-}
-
-/// The type of the problem and its subject, in an event that any incident can have.
-fn topic(event: &FleetEvent) -> String {
-    format!("{} {}", event.previous, event.subject).trim_end().to_owned()
-}
-
-/// The clusters with problems when a disruption began. `current` may be the number of all.
-fn share(FleetEvent { count, current, .. }: &FleetEvent) -> String {
-    if current.is_empty() { count.to_string() } else { format!("{count} of {current} at first") }
 }
 
 fn missing(heartbeats: u64) -> String {
@@ -318,20 +364,6 @@ pub fn state_sentence(
     }
 }
 
-/// Such as `down: database; the agent runs, but reports: ERROR`.
-fn outage_sentence(problem: &str) -> String {
-    let title = Component::of_problem(problem).map_or("down", Component::title);
-    format!("{title}; {}", problem_sentence(problem))
-}
-
-/// Follows the number of clusters in a disruption.
-fn common_problem(problem: &str) -> String {
-    if problem.is_empty() {
-        return String::new();
-    }
-    format!("; the most common report is: {problem}")
-}
-
 fn problem_sentence(problem: &str) -> String {
     if problem == LOCKED_OUT {
         return problem.to_owned();
@@ -339,15 +371,16 @@ fn problem_sentence(problem: &str) -> String {
     format!("the agent runs, but reports: {problem}")
 }
 
-fn in_region(region: &str) -> String {
-    if region.is_empty() { "without a region".to_owned() } else { format!("in region {region}") }
+/// A silence by ID may have no name.
+#[expect(clippy::ref_option, reason = "the field is passed on as it is")]
+fn silence(name: &str, target: &Option<String>) -> String {
+    let target = target.as_deref().unwrap_or("all clusters");
+    let name = if name.is_empty() { String::new() } else { format!(" {name}") };
+    format!("maintenance{name} of {target}")
 }
 
-/// A maintenance by ID may have no name.
-fn maintenance(name: &str) -> String {
-    if name.is_empty() { "maintenance".to_owned() } else { format!("maintenance {name}") }
-}
-
-fn all_if_empty(selector: &str) -> &str {
-    if selector.is_empty() { "all clusters" } else { selector }
+/// An optional part of a sentence, after its `separator`.
+#[expect(clippy::ref_option, reason = "spares each caller a conversion")]
+fn after(separator: &str, part: &Option<String>) -> String {
+    part.as_ref().map_or(String::new(), |part| format!("{separator}{part}"))
 }

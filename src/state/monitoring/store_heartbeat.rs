@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use muster_log::{Beat, BeatOutcome, FleetEvent, FleetEventKind, Severity};
+use muster_log::{Beat, BeatOutcome, FleetEventKind, Severity};
 
 use super::evidence::observe_heartbeat::HeartbeatChange;
-use super::sentences::UNOBSERVED;
 use super::{Evaluator, Monitor};
-use crate::events::cluster_event;
+use crate::events::{Details, Event, OutageStage};
 use crate::fleet::attributes::check_heartbeat;
 use crate::fleet::health::status::Status;
 use crate::fleet::{Cluster, SharedCluster};
@@ -104,21 +103,13 @@ impl Monitor<'_> {
         let fact = arrival_event(&id, &cluster, &change);
         self.evaluate_after_heartbeat(&id, fact);
 
-        let event = |kind| cluster_event(kind, &id, &cluster);
-        if let Some(previous) = change.version {
-            self.record_event(FleetEvent {
-                previous,
-                current: cluster.version().to_owned(),
-                ..event(FleetEventKind::ClusterVersionChanged)
-            });
+        if let Some(from) = change.version {
+            let details = Details::VersionChanged { from, to: cluster.version().to_owned() };
+            self.record_event(Event::of_cluster(&id, &cluster, details));
         }
         if change.auth_changed {
-            let name = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
-            self.record_event(FleetEvent {
-                previous: name(!cluster.auth_enabled),
-                current: name(cluster.auth_enabled),
-                ..event(FleetEventKind::ClusterAuthChanged)
-            });
+            let details = Details::AuthChanged { is_on: cluster.auth_enabled };
+            self.record_event(Event::of_cluster(&id, &cluster, details));
         }
     }
 
@@ -141,7 +132,7 @@ impl Monitor<'_> {
         if is_former_secret {
             let last_seen = self.evaluator().last_seen(cluster);
             if !cluster.health.is_locked_out() {
-                let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
+                let event = Event::of_cluster(id, cluster, FleetEventKind::ClusterSecretRejected);
                 self.record_event(event);
             }
             self.fleet.modify(id, |cluster| {
@@ -159,11 +150,11 @@ impl Monitor<'_> {
 }
 
 /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
-fn arrival_event(id: &str, cluster: &Cluster, change: &HeartbeatChange) -> Option<FleetEvent> {
+fn arrival_event(id: &str, cluster: &Cluster, change: &HeartbeatChange) -> Option<Event> {
     let old = change.counted_by.status;
     let new = cluster.health.status;
     if old == Status::Pending {
-        return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
+        return Some(Event::of_cluster(id, cluster, FleetEventKind::ClusterFirstHeartbeat));
     }
 
     let was_unobserved = change.was_overdue && !cluster.health.overdue;
@@ -174,11 +165,7 @@ fn arrival_event(id: &str, cluster: &Cluster, change: &HeartbeatChange) -> Optio
 
     // Webhooks also get the recovery of a cluster that was muted after their notification.
     let severity = if change.notified { Severity::Info } else { Severity::None };
-    let event = FleetEvent {
-        previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
-        current: new.name().to_owned(),
-        severity: severity.into(),
-        ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
-    };
-    Some(event.with_duration(change.absence))
+    let from = if was_unobserved { OutageStage::Unobserved } else { OutageStage::of_status(old)? };
+    let event = Event::of_cluster(id, cluster, Details::Recovered { from, to: new });
+    Some(event.with_severity(severity).with_duration(change.absence))
 }

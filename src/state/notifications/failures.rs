@@ -6,9 +6,10 @@
 //!
 //! Times are multiples of the fleet's *grace period* for heartbeats, which is a minute by default.
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
+use muster_log::{IncidentKind, ReceiverRecord, Severity};
 
 use super::{DeliveryHandler, name_of};
+use crate::events::{Closure, Details, Event};
 use crate::incidents::ReceiverSet;
 use crate::incidents::{closure, resolution};
 use crate::level::Feature;
@@ -38,7 +39,7 @@ impl DeliveryHandler<'_> {
                     resolution(incident, "nothing is overdue now, but the last attempt has failed")
                 }
                 Some(_) => resolution(incident, "the receiver works again"),
-                None => closure(incident, "deleted", "the receiver was removed"),
+                None => closure(incident, Closure::Deleted, "the receiver was removed"),
             }
         });
     }
@@ -64,7 +65,7 @@ impl DeliveryHandler<'_> {
         since.is_some_and(|since| since <= self.entry.time - delay)
     }
 
-    fn failure_events(&self) -> Vec<FleetEvent> {
+    fn failure_events(&self) -> Vec<Event> {
         let failing = self.receivers.iter().filter(|receiver| {
             receiver.disabled
                 || self.has_lasted_periods(receiver.failing_since(), RECEIVER_FAILURE_PERIODS)
@@ -73,16 +74,12 @@ impl DeliveryHandler<'_> {
         failing.map(|receiver| self.failure_event(receiver)).collect()
     }
 
-    fn failure_event(&self, receiver: &ReceiverRecord) -> FleetEvent {
+    fn failure_event(&self, receiver: &ReceiverRecord) -> Event {
         let errors = receiver.results.iter().map(|it| &it.error);
         let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
-        FleetEvent {
-            subject: name_of(receiver).to_owned(),
-            reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
-            kind: FleetEventKind::ReceiverFailing.into(),
-            severity: self.missed_severity(receiver).into(),
-            ..FleetEvent::default()
-        }
+        let error = errors.find(|it| !it.is_empty()).cloned();
+        Event::about(name_of(receiver), Details::ReceiverFailing { error })
+            .with_severity(self.missed_severity(receiver))
     }
 
     /// The highest severity that the receiver has missed since it began to fail, and at least a warning.

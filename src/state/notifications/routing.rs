@@ -5,14 +5,13 @@ use std::sync::Arc;
 use crate::incidents::Incident;
 use crate::incidents::ReceiverSet;
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentKind, ReceiverKind, ReceiverRecord, ReceiverSettings,
-    Severity,
+    FleetEventKind, IncidentKind, ReceiverKind, ReceiverRecord, ReceiverSettings, Severity,
 };
 use muster_system::saturating_cast;
 
 use super::{DeliveryHandler, Receivers};
 use crate::State;
-use crate::events::is_about_cluster;
+use crate::events::{Event, is_about_cluster};
 use crate::fleet::Cluster;
 use crate::fleet::tiers::loss_severity;
 use crate::level::Feature;
@@ -74,7 +73,7 @@ impl Route<'_> {
         self.is_severe_enough(Severity::Warning) && self.selector.matches(|_| None)
     }
 
-    fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {
+    fn matches_event(&self, event: &Event, state: &State) -> bool {
         use FleetEventKind::{RegionDisrupted, RegionRecovered};
         let is_cluster = is_about_cluster(event.kind());
         let has_region = is_cluster
@@ -86,7 +85,7 @@ impl Route<'_> {
             _ => state.fleet.get(&event.subject)?.label(key),
         };
 
-        self.is_severe_enough(event.severity())
+        self.is_severe_enough(event.severity)
             && (!has_region || self.is_in_region(&event.region))
             && self.selector.matches(label)
     }
@@ -106,12 +105,11 @@ pub fn plain_events<'a>(
     receiver: &'a ReceiverRecord,
     state: &'a State,
     position: u64,
-) -> impl Iterator<Item = &'a Arc<FleetEvent>> {
+) -> impl Iterator<Item = &'a Arc<Event>> {
     let route = Route::of(receiver).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
     route.into_iter().flat_map(move |route| {
         let events = state.events.after(position);
-        // The incident ID 0 means that the event belongs to no incident.
-        events.filter(move |event| event.incident == 0 && route.matches_event(event, state))
+        events.filter(move |event| event.incident.is_none() && route.matches_event(event, state))
     })
 }
 
@@ -124,7 +122,7 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
     // without an incident that the position has passed was not counted in the first place.
     let is_counted = |event: u64| {
         let stored = state.events.get(event);
-        event > receiver.position || stored.is_none_or(|it| it.incident != 0)
+        event > receiver.position || stored.is_none_or(|it| it.incident.is_some())
     };
     let failed =
         receiver.failed.iter().filter(|it| it.next().is_some() && is_counted(it.event)).count();

@@ -1,8 +1,8 @@
 //! The command that checks and stores heartbeats.
 
 use muster_log::{
-    AgentKind, Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats,
-    Rejection, RejectionKind,
+    AgentKind, Beat, BeatOutcome, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
+    RejectionKind,
 };
 use muster_system::saturating_cast;
 
@@ -10,6 +10,7 @@ use crate::access::AccessRule::{self, Open};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::earlier_levels::registration::note_sender_at_level_2;
+use crate::events::Event;
 use crate::level::Feature;
 use crate::names::check_visible;
 use crate::{State, limits, owner, rejection, secret};
@@ -69,14 +70,8 @@ fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     if state.quarantine.unknown_count() > listed_before
         && check_visible("id", &heartbeat.id).is_ok()
     {
-        state.events.record(
-            state.entry(),
-            FleetEvent {
-                kind: FleetEventKind::UnknownClusterHeartbeat.into(),
-                subject: heartbeat.id.clone(),
-                ..FleetEvent::default()
-            },
-        );
+        let event = Event::about(&heartbeat.id, FleetEventKind::UnknownClusterHeartbeat);
+        state.events.record(state.entry(), event);
     }
     BeatOutcome::Quarantined
 }

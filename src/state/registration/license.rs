@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use muster_log::{
-    ActivateLicense, FleetEvent, FleetEventKind, License, LicenseActivated, Rejection,
-    RejectionKind,
+    ActivateLicense, FleetEventKind, License, LicenseActivated, Rejection, RejectionKind,
 };
 use muster_pachyderm::auth_v2::Permission;
 use muster_system::saturating_cast;
@@ -12,6 +11,7 @@ use muster_system::saturating_cast;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::events::Event;
 use crate::fleet::OWN_ID;
 use crate::{State, limits, owner, rejection};
 
@@ -43,14 +43,8 @@ impl ReplicatedCommand for ActivateLicense {
         if repairs {
             state.repair_own_registration(caller);
         }
-        state.events.record(
-            state.entry(),
-            FleetEvent {
-                kind: FleetEventKind::LicenseChanged.into(),
-                principal: caller.name().to_owned(),
-                ..FleetEvent::default()
-            },
-        );
+        let event = Event::new(FleetEventKind::LicenseChanged).by(caller.name());
+        state.events.record(state.entry(), event);
         Ok(LicenseActivated { expires })
     }
 

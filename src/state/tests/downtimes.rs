@@ -71,7 +71,7 @@ fn each_maintenance_has_one_start_and_one_end_in_the_events() {
     let events = |script: &str| -> Vec<_> {
         let state = run(script, 300).state;
         let all = state.events().after(0);
-        all.map(|it| (it.kind(), it.time_us / MINUTE))
+        all.map(|it| (it.kind(), it.time.as_micros() / MINUTE))
             .filter(|(kind, _)| [MaintenanceStarted, MaintenanceEnded].contains(kind))
             .collect()
     };

@@ -7,6 +7,7 @@ use muster_log::command::Kind;
 use muster_log::{Caller, Command, FleetEventKind, Internal};
 use muster_notifications::dispatcher::Dispatcher;
 use muster_notifications::message::{Message, Notice};
+use muster_state::events::Suppression;
 use muster_state::events::kind_name;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State, level};
@@ -20,8 +21,8 @@ pub(super) fn timelines(replica: &ScriptReplica) -> Vec<String> {
     assert_eq!(loaded.digest(), replica.state.digest());
     let timelines = loaded.incidents().iter().map(|incident| {
         let events = incident.updates.iter().map(|update| &update.event);
-        let events =
-            events.map(|it| format!("{} {}", it.time_us / 60_000_000, kind_name(it.kind())));
+        let events = events
+            .map(|it| format!("{} {}", it.time.as_micros() / 60_000_000, kind_name(it.kind())));
         let events = events.collect::<Vec<_>>().join(", ");
         format!("{} {:?}: {events}", incident.subject, incident.severity())
     });
@@ -77,7 +78,10 @@ fn muting_resolves_an_incident_and_its_end_opens_a_new_one() {
         ["a Warning: 136 ClusterMissing, 140 IncidentResolved", "a Critical: 250 ClusterLost"];
     assert_eq!(timelines(&replica), expected);
     let mut events = replica.state.events().of_cluster("a");
-    assert!(events.any(|it| it.kind() == FleetEventKind::ClusterLost && it.suppressed == "muted"));
+    assert!(
+        events.any(|it| it.kind() == FleetEventKind::ClusterLost
+            && it.suppressed == Some(Suppression::Muted))
+    );
 }
 
 #[test]
@@ -200,7 +204,9 @@ fn disruptions_are_known_at_both_levels() {
 fn maintenance_events(replica: &ScriptReplica) -> Vec<String> {
     let events = replica.state.events().after(0);
     let events = events.filter(|it| kind_name(it.kind()).starts_with("Maintenance"));
-    events.map(|it| format!("{} {}", it.time_us / 60_000_000, event_sentence(it))).collect()
+    events
+        .map(|it| format!("{} {}", it.time.as_micros() / 60_000_000, event_sentence(it)))
+        .collect()
 }
 
 fn is_in_maintenance(replica: &ScriptReplica, id: &str) -> bool {

@@ -207,7 +207,7 @@ fn previous_secret_is_kept_for_a_limited_time() {
 fn new_receivers_get_the_open_incidents_that_match() {
     let mut replica = replica_with_events();
     let events = replica.state.events();
-    let notified = events.after(0).filter(|event| event.severity() != Severity::None);
+    let notified = events.after(0).filter(|event| event.severity != Severity::None);
     assert_eq!(notified.count(), 1);
     for line in [
         "receiver late urls=http://a secret=s",
@@ -440,7 +440,7 @@ fn an_acknowledgement_outlasts_a_maintenance_unless_the_cluster_was_heard() {
         let replica = monitored(&script, end);
         let open = replica.state.incidents().open().next().unwrap();
         assert_eq!(open.id, 2);
-        open.acknowledgement().map(|it| it.reason.clone())
+        open.acknowledgement().map(|it| it.details.note().unwrap_or_default().to_owned())
     };
     assert_eq!(note("", 501).as_deref(), Some("mine"));
     assert_eq!(note("\n220 heartbeat a/s every=3600", 540), None);

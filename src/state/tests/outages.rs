@@ -43,14 +43,14 @@ fn only_a_new_component_notifies_after_an_acknowledgement() {
     send(&mut replica, 4, "down=object_store_or_database");
     send(&mut replica, 2, "down=pachd problem=restarting");
     let incident = replica.state.incidents().get(1).unwrap();
-    assert!(incident.current_problem().reason.ends_with("restarting"));
+    assert!(incident.current_problem().details.reported_problem().unwrap().ends_with("restarting"));
     assert!(incident.acknowledgement().is_some());
     assert!(incident.pending().is_empty());
 
     send(&mut replica, 4, "down=etcd");
     let incident = replica.state.incidents().get(1).unwrap();
     assert!(incident.acknowledgement().is_none());
-    assert!(incident.problem().reason.contains("(etcd)"));
+    assert!(incident.problem().details.reported_problem().unwrap().contains("(etcd)"));
     assert_eq!(received(&mut replica, "chat"), ["ClusterLost a"]);
 }
 

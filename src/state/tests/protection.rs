@@ -43,7 +43,7 @@ impl World {
         let incidents = incidents.map(|incident| {
             format!(
                 "{} {}",
-                incident.problem().current,
+                incident.problem().record().current,
                 if incident.is_open() { "open" } else { "ended" }
             )
         });

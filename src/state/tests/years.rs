@@ -214,5 +214,6 @@ fn musters_own_registration_counts_in_no_disruption() {
     let replica = monitored(&script, 6);
     let mut events = replica.state.events().after(0);
     let start = events.find(|it| it.kind() == muster_log::FleetEventKind::FleetDisrupted).unwrap();
-    assert_eq!((start.count, start.current.as_str()), (10, "10"));
+    let record = start.record();
+    assert_eq!((record.count, record.current.as_str()), (10, "10"));
 }

@@ -1,7 +1,6 @@
 //! The API's texts are also read by programs. Pages show their constants and durations in plain words.
 
-use muster_state::events::{all_kinds, kind_name};
-use muster_state::monitoring::sentences::UNOBSERVED;
+use muster_state::events::{OutageStage, all_kinds, kind_name};
 use muster_text::go_duration;
 use muster_views::fleet::{STATES, state_name};
 
@@ -45,8 +44,8 @@ fn replacement(word: &str) -> Option<String> {
         _ => {}
     }
     if word.starts_with(char::is_uppercase) {
-        let is_state =
-            word == UNOBSERVED || STATES.into_iter().any(|state| state_name(state) == word);
+        let is_state = word == OutageStage::Unobserved.name()
+            || STATES.into_iter().any(|state| state_name(state) == word);
         return (is_state || all_kinds().any(|kind| kind_name(kind) == word))
             .then(|| name(word).to_lowercase());
     }

@@ -100,7 +100,8 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         let remedy = if down().contains(&id) {
             "which repairs the OIDC client"
         } else {
-            muster_state::fleet::health::conditions::remedy(id.split('.').next().unwrap()).unwrap()
+            use muster_state::fleet::health::conditions::{named, remedy};
+            named(id.split('.').next().unwrap()).and_then(remedy).unwrap()
         };
         wait::until(&format!("the message about {id}"), || {
             receiver

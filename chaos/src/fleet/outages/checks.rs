@@ -318,14 +318,14 @@ impl StoryCheck<'_> {
             for update in &incident.updates {
                 let event = &update.event;
                 let end = if update.is_start() {
-                    event.time()
+                    event.time
                 } else if event.kind() == FleetEventKind::ClusterRecovered {
-                    incident.calm_since.unwrap_or(event.time())
+                    incident.calm_since.unwrap_or(event.time)
                 } else {
                     continue;
                 };
 
-                let start = second(end - event.duration());
+                let start = second(end - event.duration);
                 let has_true_start = troubles.iter().any(|it| it.start.abs_diff(start) <= slack);
                 let has_true_end = update.is_start()
                     || troubles.iter().any(|it| it.end.abs_diff(second(end)) <= slack);

@@ -56,7 +56,8 @@ impl Pager {
             PageAction::Trigger => page.mentions.extend(notices.iter().map(|notice| Mention {
                 second: now,
                 subject: notice.event().subject.clone(),
-                component: Component::of_problem(&notice.event().reason),
+                component:
+                    notice.event().details.reported_problem().and_then(Component::of_problem),
             })),
             PageAction::Acknowledge => page.acknowledged = page.acknowledged.or(Some(now)),
             PageAction::Resolve => page.open.end = now,

@@ -317,7 +317,7 @@ impl Group {
                 self.state.incidents().find_open(IncidentKind::ClusterUnheard, &cluster.id)
             && open.severity() == Severity::Critical
             && open.acknowledgement().is_none()
-            && (log_time(now) - open.problem().time()).as_secs() >= REACTION
+            && (log_time(now) - open.problem().time).as_secs() >= REACTION
         {
             let command = AcknowledgeIncidents { ids: vec![open.id], note: String::new() };
             self.apply(Kind::AcknowledgeIncidents(command), now);

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_log as log;
+use muster_log::FleetEventKind;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
 use muster_state::events::{
-    EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
+    Event, EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
 };
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State};
@@ -20,23 +20,24 @@ use crate::stream::StreamSender;
 /// Events in one message.
 const MESSAGE_EVENTS_MAX: usize = 500;
 
-pub(crate) fn event_message(event: &log::FleetEvent) -> FleetEvent {
+pub(crate) fn event_message(event: &Event) -> FleetEvent {
+    let record = event.record();
     FleetEvent {
         id: event_id(event),
-        time: event.time().to_proto(),
+        time: event.time.to_proto(),
         r#type: kind_name(event.kind()),
-        subject: event.subject.clone(),
-        region: event.region.clone(),
-        tier: event.tier.clone(),
-        previous: event.previous.clone(),
-        current: event.current.clone(),
-        principal: event.principal.clone(),
-        severity: severity_name(event.severity()).to_owned(),
-        suppressed: event.suppressed.clone(),
-        count: event.count,
+        subject: record.subject,
+        region: record.region,
+        tier: record.tier,
+        previous: record.previous,
+        current: record.current,
+        principal: record.principal,
+        severity: severity_name(event.severity).to_owned(),
+        suppressed: record.suppressed,
+        count: record.count,
         message: event_sentence(event),
-        index: event.index,
-        incident: event.incident,
+        index: record.index,
+        incident: record.incident,
     }
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn event_message(event: &log::FleetEvent) -> FleetEvent {
 #[derive(Debug)]
 pub(super) struct EventFilter {
     /// `None` = all. Names that this release does not know match no event.
-    kinds: Option<BTreeSet<i32>>,
+    kinds: Option<BTreeSet<FleetEventKind>>,
     /// Empty = all.
     cluster: String,
     since: LogTime,
@@ -62,7 +63,7 @@ impl EventFilter {
         let names: BTreeSet<String> = request.types.iter().map(|it| it.to_lowercase()).collect();
         let kinds = all_kinds().filter(|kind| names.contains(&kind_name(*kind).to_lowercase()));
         Ok(EventFilter {
-            kinds: (!names.is_empty()).then(|| kinds.map(i32::from).collect()),
+            kinds: (!names.is_empty()).then(|| kinds.collect()),
             since: log_time("since", request.since.as_ref())?.unwrap_or(LogTime::NEVER),
             after: optional_event_id("after_id", &request.after_id)?,
             before: optional_event_id("before_id", &request.before_id)?
@@ -73,8 +74,8 @@ impl EventFilter {
         })
     }
 
-    fn matches(&self, event: &log::FleetEvent) -> bool {
-        self.kinds.as_ref().is_none_or(|kinds| kinds.contains(&event.kind))
+    fn matches(&self, event: &Event) -> bool {
+        self.kinds.as_ref().is_none_or(|kinds| kinds.contains(&event.kind()))
             && event.sequence < self.before
             && (self.cluster.is_empty() || event.subject == self.cluster)
     }
@@ -122,7 +123,8 @@ pub(super) async fn send(
 /// The number of the event before the first requested one.
 fn first_position(search: &Search, events: &EventLog, filter: &EventFilter) -> u64 {
     let position = filter.after.map_or(0, |(time, sequence)| {
-        let is_known = events.get(sequence).is_none_or(|event| event.time_us / 1000 == time);
+        let is_known =
+            events.get(sequence).is_none_or(|event| event.time.as_micros() / 1000 == time);
         // After a restore of an older state, the numbers are of other events.
         if is_known && sequence <= events.last() { sequence } else { position_at(events, time) }
     });
@@ -140,7 +142,7 @@ fn position_at(events: &EventLog, milliseconds: u64) -> u64 {
 
 /// The number of the last event before `time`.
 fn position_before(events: &EventLog, time: LogTime) -> u64 {
-    let newer = events.after(0).rev().take_while(|event| event.time() >= time);
+    let newer = events.after(0).rev().take_while(|event| event.time >= time);
     newer.last().map_or(events.last(), |event| event.sequence - 1)
 }
 

@@ -93,7 +93,9 @@ fn condition_message(condition: &Condition) -> ClusterCondition {
     let (status, detail, remedy) = match &condition.outcome {
         ConditionOutcome::Ok => ("ok", "", None),
         ConditionOutcome::Pending(detail) => ("pending", *detail, None),
-        ConditionOutcome::Failed(detail) => ("failed", detail.as_str(), conditions::remedy(name)),
+        ConditionOutcome::Failed(detail) => {
+            ("failed", detail.as_str(), conditions::remedy(condition.kind))
+        }
         ConditionOutcome::Unknown(detail) => ("unknown", *detail, None),
     };
     ClusterCondition {

@@ -1,12 +1,12 @@
 //! The disruptions of feature level 9, which keep their first trouble.
 
 use crate::incidents::Incident;
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEventKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::monitoring::Monitor;
-use crate::monitoring::alarms::disruption::disruption_event;
+use crate::monitoring::alarms::disruption::{common_problem, disruption_event};
 use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
 
 impl Monitor<'_> {
@@ -28,8 +28,8 @@ impl Monitor<'_> {
             let share = shares.get(&scope).copied().unwrap_or_default();
             if let Some(open) = self.disruption(&scope) {
                 if self.is_part_of_at_level_9(open, &cluster, trouble) {
-                    let problem = open.problem().reason.clone();
-                    self.raise_disruption_at_level_9(&scope, share, severity, problem);
+                    let problem = common_problem(open.problem()).to_owned();
+                    self.raise_disruption_at_level_9(&scope, share, severity, &problem);
                 }
             } else if share.can_start_disruption()
                 && share.failing.clusters > share.absent.clusters
@@ -37,7 +37,7 @@ impl Monitor<'_> {
             {
                 let problem = self.fleet.most_common_problem(scope.region());
                 if !problem.is_empty() && Trouble::of_problem(&problem).resembles(trouble) {
-                    self.raise_disruption_at_level_9(&scope, share, severity, problem);
+                    self.raise_disruption_at_level_9(&scope, share, severity, &problem);
                 }
             }
         }
@@ -49,7 +49,7 @@ impl Monitor<'_> {
         scope: &Scope,
         share: Share,
         severity: Severity,
-        problem: String,
+        problem: &str,
     ) {
         if self.disruption(scope).is_some_and(|open| open.severity() >= severity) {
             return;
@@ -58,8 +58,7 @@ impl Monitor<'_> {
             Scope::Fleet => FleetEventKind::FleetDisrupted,
             Scope::Region(_) => FleetEventKind::RegionDisrupted,
         };
-        let event =
-            FleetEvent { reason: problem, ..disruption_event(kind, severity, scope, share) };
+        let event = disruption_event(kind, scope, share, problem).with_severity(severity);
         self.incident_handler().raise(scope.incident_kind(), scope.subject(), event, None);
     }
 
@@ -71,7 +70,7 @@ impl Monitor<'_> {
         cluster: &Cluster,
         trouble: Trouble,
     ) -> bool {
-        if !Trouble::of_problem(&disruption.problem().reason).resembles(trouble) {
+        if !Trouble::of_problem(common_problem(disruption.problem())).resembles(trouble) {
             return false;
         }
         if trouble == Trouble::Absence {
@@ -112,7 +111,7 @@ impl Monitor<'_> {
                 continue;
             }
             let mut starts = disruption.updates.iter().filter(|update| update.is_start());
-            if let Some(start) = starts.find(|start| start.event.severity() == severity) {
+            if let Some(start) = starts.find(|start| start.event.severity == severity) {
                 return Some(start.page.clone());
             }
             if severity == Severity::Warning {
@@ -130,6 +129,6 @@ impl Monitor<'_> {
         if self.disruption(scope).is_some_and(|open| open.severity() == share.absent.severity) {
             self.incidents.note_relapse(scope.incident_kind(), scope.subject());
         }
-        self.raise_disruption_at_level_9(scope, share, share.absent.severity, String::new());
+        self.raise_disruption_at_level_9(scope, share, share.absent.severity, "");
     }
 }

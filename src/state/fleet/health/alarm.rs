@@ -13,7 +13,7 @@ const ABSENCE: &str = "silence";
 
 /// What an alarm is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub enum Trouble {
     Absence,
     Down(Component),
 }

@@ -27,6 +27,10 @@ pub fn name(kind: Kind) -> &'static str {
     CONDITIONS.iter().find(|(other, ..)| *other == kind).map_or("", |(_, name, _)| name)
 }
 
-pub fn remedy(name: &str) -> Option<&'static str> {
-    CONDITIONS.iter().find(|(_, other, _)| *other == name).map(|(.., remedy)| *remedy)
+pub fn named(name: &str) -> Option<Kind> {
+    CONDITIONS.iter().find(|(_, other, _)| *other == name).map(|(kind, ..)| *kind)
+}
+
+pub fn remedy(kind: Kind) -> Option<&'static str> {
+    CONDITIONS.iter().find(|(other, ..)| *other == kind).map(|(.., remedy)| *remedy)
 }

@@ -8,15 +8,15 @@
 //! Absences start it when most clusters have been absent for as long as a confirmation takes.
 
 use crate::incidents::{Incident, IncidentUpdate};
-use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{AbsentMajority, FleetEventKind, IncidentKind, Severity};
 
 use super::majority::{Scope, Share, disruption_severity};
+use crate::events::{Closure, Details, Event, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::incidents::changes::Start;
 use crate::incidents::closure;
 use crate::level::Feature;
-use crate::monitoring::muster_health::disconnection::region_event;
 use crate::monitoring::{Evaluator, Monitor, Monitoring};
 use crate::time::LogTime;
 
@@ -64,7 +64,7 @@ impl Monitor<'_> {
         for scope in Scope::around(cluster.region()) {
             let share = shares.get(&scope).copied().unwrap_or_default();
             if let Some(problem) = self.shared_problem(&scope, share, &cluster, trouble) {
-                self.raise_disruption(&scope, share, severity, problem);
+                self.raise_disruption(&scope, share, severity, &problem);
             }
         }
     }
@@ -85,7 +85,7 @@ impl Monitor<'_> {
             if !self.is_part_of(open, cluster, trouble) {
                 return None;
             }
-            return Some(start.event.reason.clone());
+            return Some(common_problem(&start.event).to_owned());
         }
         if !share.can_start_disruption() || self.is_covered_by_fleet(scope) {
             return None;
@@ -162,21 +162,15 @@ impl Monitor<'_> {
         if is_relapse {
             self.incidents.note_relapse(scope.incident_kind(), scope.subject());
         }
-        self.raise_disruption(scope, share, severity, String::new());
+        self.raise_disruption(scope, share, severity, "");
     }
 
     /// Opens the incident, or escalates it for a higher severity or another trouble.
     /// `problem` is empty if the clusters are absent.
-    fn raise_disruption(
-        &mut self,
-        scope: &Scope,
-        share: Share,
-        severity: Severity,
-        problem: String,
-    ) {
+    fn raise_disruption(&mut self, scope: &Scope, share: Share, severity: Severity, problem: &str) {
         let mut has_new_trouble = false;
         if let Some(open) = self.disruption(scope) {
-            has_new_trouble = starts_about(open, Trouble::of_problem(&problem)).next().is_none();
+            has_new_trouble = starts_about(open, Trouble::of_problem(problem)).next().is_none();
             let is_news =
                 severity > open.severity() || (severity == open.severity() && has_new_trouble);
             if !is_news {
@@ -188,8 +182,7 @@ impl Monitor<'_> {
             Scope::Fleet => FleetEventKind::FleetDisrupted,
             Scope::Region(_) => FleetEventKind::RegionDisrupted,
         };
-        let event =
-            FleetEvent { reason: problem, ..disruption_event(kind, severity, scope, share) };
+        let event = disruption_event(kind, scope, share, problem).with_severity(severity);
         let start = Start { cluster: None, has_new_trouble, shared_page: None };
         self.incident_handler().raise_again(scope.incident_kind(), scope.subject(), event, start);
     }
@@ -212,13 +205,13 @@ impl Monitor<'_> {
 
         let Some(open) = self.disruption(scope) else { return };
         let end = if share.is_mostly_troubled() {
-            closure(open, "downgraded", ONLY_OTHER_TIERS)
+            closure(open, Closure::Downgraded, ONLY_OTHER_TIERS)
         } else {
             let kind = match scope {
                 Scope::Fleet => FleetEventKind::FleetRecovered,
                 Scope::Region(_) => FleetEventKind::RegionRecovered,
             };
-            disruption_event(kind, Severity::Info, scope, share)
+            disruption_event(kind, scope, share, "")
         };
         self.incident_handler().resolve(scope.incident_kind(), scope.subject(), end);
     }
@@ -227,7 +220,7 @@ impl Monitor<'_> {
     /// other cluster needs its own page, because that of the disruption may be acknowledged.
     fn is_part_of(&self, disruption: &Incident, cluster: &Cluster, trouble: Trouble) -> bool {
         let Some(start) = starts_about(disruption, trouble).next() else { return false };
-        let began = start.event.time();
+        let began = start.event.time;
 
         // A cluster that stays in trouble while most others are back has a cause of its own.
         let lasts = disruption.calm_since.is_none();
@@ -271,7 +264,7 @@ impl Monitor<'_> {
                 continue;
             }
             let mut starts = starts_about(disruption, trouble);
-            if let Some(start) = starts.find(|start| start.event.severity() == severity) {
+            if let Some(start) = starts.find(|start| start.event.severity == severity) {
                 return Some(start.page.clone());
             }
             if severity == Severity::Warning {
@@ -297,19 +290,26 @@ impl Evaluator<'_> {
 
 pub(crate) fn disruption_event(
     kind: FleetEventKind,
-    severity: Severity,
     scope: &Scope,
     share: Share,
-) -> FleetEvent {
-    FleetEvent {
-        count: share.troubled(),
-        current: share.clusters.to_string(),
-        ..region_event(kind, severity, scope.subject())
-    }
+    problem: &str,
+) -> Event {
+    let details = Details::Disruption {
+        kind,
+        troubled: share.troubled(),
+        total: Some(share.clusters),
+        problem: non_empty(problem),
+    };
+    Event::of_region(scope.subject(), details)
+}
+
+/// What the clusters of a disruption report. Like the problem of one cluster, it is empty for an absence.
+pub(crate) fn common_problem(start: &Event) -> &str {
+    start.details.reported_problem().unwrap_or_default()
 }
 
 /// The opening and the escalations of a disruption that are about this trouble, oldest first.
 fn starts_about(disruption: &Incident, trouble: Trouble) -> impl Iterator<Item = &IncidentUpdate> {
     let starts = disruption.updates.iter().filter(|update| update.is_start());
-    starts.filter(move |start| Trouble::of_problem(&start.event.reason).resembles(trouble))
+    starts.filter(move |start| Trouble::of_problem(common_problem(&start.event)).resembles(trouble))
 }

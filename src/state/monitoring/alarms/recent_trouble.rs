@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use muster_log::{self as log, FleetEventKind, IncidentKind};
+use muster_log::{FleetEventKind, IncidentKind};
 use muster_types::component::Component;
 
 use crate::fleet::Cluster;
@@ -139,6 +139,6 @@ impl Evaluator<'_> {
         let mut incidents = self.incidents.of_subject(IncidentKind::License, "");
         let expired = incidents.rfind(|it| it.problem().kind() == FleetEventKind::LicenseExpired);
         let Some(incident) = expired else { return LogTime::NEVER };
-        incident.resolution().map_or(LogTime::MAX, log::FleetEvent::time)
+        incident.resolution().map_or(LogTime::MAX, |end| end.time)
     }
 }

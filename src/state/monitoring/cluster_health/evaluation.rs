@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use muster_hooks::mutant;
-use muster_log::{ConditionKind, FleetEventKind};
+use muster_log::ConditionKind;
 
 use crate::earlier_levels::monitoring::level2::heartbeats::interval_ms_at_level_2;
+use crate::events::Suppression;
 use crate::fleet::Cluster;
 use crate::fleet::arrivals::{Arrivals, GAPS};
 use crate::fleet::health::alarm::Alarm;
@@ -320,12 +321,12 @@ impl Evaluator<'_> {
         Some((lost, earliest.max(next_report).max(now)))
     }
 
-    /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
-    pub fn silenced_by(self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
+    /// The kind of the silence that keeps the problems of a cluster from opening an incident.
+    pub fn silenced_by(self, cluster: &Cluster, now: LogTime) -> Option<Suppression> {
         if self.maintenance_end(cluster, now).is_some() {
-            return Some("maintenance");
+            return Some(Suppression::Maintenance);
         }
-        cluster.is_muted().then_some("muted")
+        cluster.is_muted().then_some(Suppression::Muted)
     }
 
     /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
@@ -425,17 +426,6 @@ impl Evaluator<'_> {
         } else {
             (configured, IntervalSource::Configured)
         }
-    }
-}
-
-/// The event for a new state.
-pub(crate) fn event_kind(status: Status) -> FleetEventKind {
-    match status {
-        Status::Pending => FleetEventKind::ClusterSilent,
-        Status::Healthy | Status::Recovering => FleetEventKind::ClusterRecovered,
-        Status::Late => FleetEventKind::ClusterLate,
-        Status::Missing => FleetEventKind::ClusterMissing,
-        Status::Lost => FleetEventKind::ClusterLost,
     }
 }
 

@@ -5,19 +5,17 @@
 //! own.
 
 use crate::incidents::Incident;
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEventKind, IncidentKind, Severity};
 
-use crate::events::cluster_event;
+use crate::events::{Closure, Details, Event, Outage, OutageStage, Suppression, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage};
-use crate::fleet::health::conditions;
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
 use crate::level::Feature;
-use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
+use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::evidence::causes::Cause;
-use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::{Evaluator, Monitor};
 use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
@@ -34,7 +32,7 @@ impl Monitor<'_> {
 
     /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem
     /// that an incident names, even if the health stays the same.
-    pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
+    pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<Event>) {
         if !self.entry.has(Feature::Timelines) {
             return self.record_arrival_at_level_7(id, arrival);
         }
@@ -42,7 +40,7 @@ impl Monitor<'_> {
         self.update_health(id, arrival, self.entry.time);
     }
 
-    fn update_health(&mut self, id: &str, arrival: Option<FleetEvent>, now: LogTime) {
+    fn update_health(&mut self, id: &str, arrival: Option<Event>, now: LogTime) {
         if !self.entry.has(Feature::Timelines) {
             return self.update_health_at_level_7(id, now);
         }
@@ -66,7 +64,7 @@ impl Monitor<'_> {
     }
 
     /// Records how the health of a cluster differs from the `old` one, and updates its incidents.
-    pub(crate) fn record_facts(&mut self, id: &str, arrival: Option<FleetEvent>, old: Evaluation) {
+    pub(crate) fn record_facts(&mut self, id: &str, arrival: Option<Event>, old: Evaluation) {
         let Some(cluster) = self.fleet.get(id) else { return };
         let mut facts = Vec::from_iter(arrival);
         facts.extend(self.facts(id, cluster, old));
@@ -99,7 +97,7 @@ impl Monitor<'_> {
 
     /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact
     /// that changes an incident is the event of that change.
-    pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
+    pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<Event>) {
         if !self.entry.has(Feature::Incidents) {
             return;
         }
@@ -114,7 +112,7 @@ impl Monitor<'_> {
     }
 
     /// The events for all differences between the health of a cluster and the `old` one.
-    fn facts(&self, id: &str, cluster: &Cluster, old: Evaluation) -> Vec<FleetEvent> {
+    fn facts(&self, id: &str, cluster: &Cluster, old: Evaluation) -> Vec<Event> {
         use FleetEventKind as Kind;
         let new = cluster.health.evaluation();
         let is_worse = new.status > old.status && new.status >= Status::Late;
@@ -129,7 +127,7 @@ impl Monitor<'_> {
             (new.flapping && !old.flapping, Kind::ClusterFlappingStarted),
             (old.flapping && !new.flapping, Kind::ClusterFlappingEnded),
             (is_overrun, Kind::MaintenanceOverrun),
-            (is_worse, event_kind(new.status)),
+            (is_worse, OutageStage::of_status(new.status).unwrap_or_default().kind()),
             (new.overdue && !old.overdue, overdue),
             (new.restarting && !old.restarting, Kind::ClusterRestarting),
             (new.rejected && !old.rejected, Kind::ClusterSecretRejected),
@@ -143,7 +141,7 @@ impl Monitor<'_> {
         facts.map(|(_, kind)| self.evaluator().fact(kind, id, cluster, old.status)).collect()
     }
 
-    fn update_each_incident(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
+    fn update_each_incident(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<Event>) {
         let silenced_by = self.evaluator().silenced_by(cluster, self.entry.time);
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
@@ -152,7 +150,7 @@ impl Monitor<'_> {
         self.close_replaced_incidents(id, cluster, &mut facts);
 
         let is_waiting = self.evaluator().awaits_fresh_evidence(cluster);
-        let held_back_by = silenced_by.or(is_waiting.then_some("maintenance"));
+        let held_back_by = silenced_by.or(is_waiting.then_some(Suppression::Maintenance));
         for kind in CLUSTER_KINDS {
             if kind == IncidentKind::ClusterUnheard {
                 self.update_alarm_incident(id, cluster, held_back_by.is_some(), &mut facts);
@@ -163,33 +161,25 @@ impl Monitor<'_> {
         }
 
         for fact in facts {
-            let reason = suppression_reason(fact.kind(), cluster, held_back_by);
-            self.record_event(FleetEvent {
-                suppressed: reason.unwrap_or_default().to_owned(),
-                ..fact
-            });
+            let suppressed = suppression_reason(fact.kind(), cluster, held_back_by);
+            self.record_event(Event { suppressed, ..fact });
         }
     }
 
     /// Closes the incidents whose place another incident of the cluster takes.
-    fn close_replaced_incidents(
-        &mut self,
-        id: &str,
-        cluster: &Cluster,
-        facts: &mut Vec<FleetEvent>,
-    ) {
+    fn close_replaced_incidents(&mut self, id: &str, cluster: &Cluster, facts: &mut Vec<Event>) {
         // Another condition needs another remedy, and an acknowledgement must not hide it.
         if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
             && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
         {
-            let end = closure(incident, "replaced", "another condition has failed");
+            let end = closure(incident, Closure::Replaced, "another condition has failed");
             self.incident_handler().resolve(IncidentKind::ClusterUnprotected, id, end);
         }
 
         if cluster.health.has_confirmed_outage()
             && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterFlapping, id)
         {
-            let end = closure(incident, "replaced", "the cluster has a confirmed outage");
+            let end = closure(incident, Closure::Replaced, "the cluster has a confirmed outage");
             take(facts, &[FleetEventKind::ClusterFlappingEnded]);
             self.incident_handler().resolve(IncidentKind::ClusterFlapping, id, end);
         }
@@ -204,7 +194,7 @@ impl Monitor<'_> {
         cluster: &Cluster,
         problem: Option<(FleetEventKind, Severity)>,
         is_silenced: bool,
-        facts: &mut Vec<FleetEvent>,
+        facts: &mut Vec<Event>,
     ) {
         if let Some((problem_kind, severity)) = problem
             && !is_silenced
@@ -213,8 +203,12 @@ impl Monitor<'_> {
                 let fact = take(facts, &[problem_kind]).unwrap_or_else(|| {
                     self.evaluator().fact(problem_kind, id, cluster, cluster.health.status)
                 });
-                let event = FleetEvent { severity: severity.into(), ..fact };
-                self.incident_handler().raise(kind, id, event, Some(cluster));
+                self.incident_handler().raise(
+                    kind,
+                    id,
+                    fact.with_severity(severity),
+                    Some(cluster),
+                );
             }
             return;
         }
@@ -230,14 +224,15 @@ impl Monitor<'_> {
     }
 
     /// Records the deletion of a cluster, which resolves its incidents.
-    pub(crate) fn record_deletion(&mut self, deletion: FleetEvent) {
+    pub(crate) fn record_deletion(&mut self, deletion: Event) {
         let id = deletion.subject.clone();
         let mut deletion = Some(deletion);
         for kind in CLUSTER_KINDS {
             if let Some(incident) = self.incidents.find_open(kind, &id) {
                 let event = deletion.take();
-                let event = event
-                    .unwrap_or_else(|| closure(incident, "deleted", "the cluster was deleted"));
+                let event = event.unwrap_or_else(|| {
+                    closure(incident, Closure::Deleted, "the cluster was deleted")
+                });
                 self.incident_handler().resolve(kind, &id, event);
             }
         }
@@ -249,9 +244,8 @@ impl Monitor<'_> {
     /// Resolves the incidents of all clusters, after all clusters were deleted.
     pub(crate) fn resolve_all_clusters(&mut self, principal: &str) {
         for kind in CLUSTER_KINDS {
-            self.incident_handler().update_all(kind, Vec::new(), |incident| FleetEvent {
-                principal: principal.to_owned(),
-                ..closure(incident, "deleted", "the cluster was deleted")
+            self.incident_handler().update_all(kind, Vec::new(), |incident| {
+                closure(incident, Closure::Deleted, "the cluster was deleted").by(principal)
             });
         }
     }
@@ -265,40 +259,34 @@ impl Evaluator<'_> {
         id: &str,
         cluster: &Cluster,
         old: Status,
-    ) -> FleetEvent {
-        let event = cluster_event(kind, id, cluster);
-        let status = cluster.health.status;
-        if kind == FleetEventKind::ClusterUnprotected {
-            let current =
-                conditions::name(cluster.health.unprotected_cause().unwrap_or_default()).to_owned();
-            return FleetEvent {
-                current,
-                reason: cluster.health.unprotected_reason().to_owned(),
-                ..event
-            };
+    ) -> Event {
+        if let Some(stage) = OutageStage::of_kind(kind) {
+            return self.outage_event(stage, id, cluster, old);
         }
-
-        if kind == FleetEventKind::ClusterProbeWarning {
-            let reason = cluster.probe_warning().unwrap_or(cluster.problem()).to_owned();
-            return FleetEvent { reason, ..event };
-        }
-
-        let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
-        if !is_unobserved && kind != event_kind(status) {
-            return event;
-        }
-
-        self.with_status_details(event, cluster, old)
+        let details = match kind {
+            FleetEventKind::ClusterUnprotected => Details::Unprotected {
+                condition: cluster.health.unprotected_cause().unwrap_or_default(),
+                reason: non_empty(cluster.health.unprotected_reason()),
+            },
+            FleetEventKind::ClusterProbeWarning => Details::ProbeWarning {
+                warning: non_empty(cluster.probe_warning().unwrap_or(cluster.problem())),
+            },
+            _ => Details::Plain(kind),
+        };
+        Event::of_cluster(id, cluster, details)
     }
 
-    /// Adds the states, the cause and the missing heartbeats to the event about a new state.
-    fn with_status_details(self, event: FleetEvent, cluster: &Cluster, old: Status) -> FleetEvent {
-        let status = cluster.health.status;
-        let is_unobserved = event.kind() == FleetEventKind::ClusterUnobserved;
-        let unreachable =
-            self.monitoring.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
-        let cause = self.cause(cluster, self.entry.time);
-        let (reason, last_problem) = self.reported_problems(cluster, &cause);
+    /// The event about a stage of an outage, with its cause and the missing heartbeats.
+    pub(crate) fn outage_event(
+        self,
+        stage: OutageStage,
+        id: &str,
+        cluster: &Cluster,
+        old: Status,
+    ) -> Event {
+        let now = self.entry.time;
+        let cause = self.cause(cluster, now);
+        let (problem, last_problem) = self.reported_problems(cluster, &cause);
 
         // The heartbeats that have reported that problem are not missing.
         let last_seen = if last_problem.is_some() {
@@ -308,17 +296,22 @@ impl Evaluator<'_> {
         };
         let last_seen = last_seen.max(cluster.created_at);
 
-        let event = FleetEvent {
-            last_problem: last_problem.unwrap_or_default().to_owned(),
-            previous: old.name().to_owned(),
-            current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
-            reason: reason.to_owned(),
-            cause: cause.kind.into(),
-            missed: self.absence_since(cluster, last_seen).missed(self.entry.time),
-            unreachable: unreachable.collect::<Vec<_>>().join(", "),
-            ..event
+        let unreachable = self.monitoring.members.iter().filter(|it| it.unreachable);
+        let mut outage = Outage {
+            previous: Some(old),
+            problem: non_empty(problem),
+            last_problem: last_problem.and_then(non_empty),
+            cause: cause.kind,
+            missed: self.absence_since(cluster, last_seen).missed(now),
+            unreachable_replicas: unreachable.map(|it| it.name.clone()).collect(),
+            ..Outage::at(stage)
         };
-        self.with_outage_duration(event.with_duration(self.entry.time - last_seen), cluster)
+        let mut duration = now - last_seen;
+        if let Some(start) = self.recorded_outage_start(cluster) {
+            outage.absence = duration;
+            duration = now - start;
+        }
+        Event::of_cluster(id, cluster, outage).with_duration(duration)
     }
 
     /// The current problem of a cluster. Without one, also what its agent has reported last.
@@ -342,15 +335,15 @@ impl Evaluator<'_> {
 fn suppression_reason(
     fact: FleetEventKind,
     cluster: &Cluster,
-    silenced_by: Option<&'static str>,
-) -> Option<&'static str> {
+    silenced_by: Option<Suppression>,
+) -> Option<Suppression> {
     let is_end = CLUSTER_KINDS.into_iter().any(|kind| ending_of(kind).facts.contains(&fact));
     if fact == FleetEventKind::ClusterLate || is_end {
         return None;
     }
 
     let is_covered = fact == FleetEventKind::ClusterMissing && cluster.health.flapping;
-    silenced_by.or(is_covered.then_some("flapping"))
+    silenced_by.or(is_covered.then_some(Suppression::Flapping))
 }
 
 /// How an incident of a cluster ends.
@@ -388,31 +381,31 @@ fn ending_of(kind: IncidentKind) -> Ending {
 }
 
 /// Removes and returns the first fact that has one of these kinds.
-pub(crate) fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
+pub(crate) fn take(facts: &mut Vec<Event>, kinds: &[FleetEventKind]) -> Option<Event> {
     facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
 }
 
 /// The type and severity of the cluster's problem for a kind of incident that needs no alarm.
 fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, Severity)> {
-    use FleetEventKind as Event;
+    use FleetEventKind as Kind;
     let health = &cluster.health;
     let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
     match kind {
-        IncidentKind::ClusterFlapping => warning(health.flapping, Event::ClusterFlappingStarted),
-        IncidentKind::ClusterRestarting => warning(health.restarting, Event::ClusterRestarting),
-        IncidentKind::ClusterRejected => warning(health.rejected, Event::ClusterSecretRejected),
+        IncidentKind::ClusterFlapping => warning(health.flapping, Kind::ClusterFlappingStarted),
+        IncidentKind::ClusterRestarting => warning(health.restarting, Kind::ClusterRestarting),
+        IncidentKind::ClusterRejected => warning(health.rejected, Kind::ClusterSecretRejected),
         IncidentKind::ClusterProbeWarning => {
-            warning(health.has_probe_warning, Event::ClusterProbeWarning)
+            warning(health.has_probe_warning, Kind::ClusterProbeWarning)
         }
         _ => health
             .unprotected_cause()
-            .map(|_| (Event::ClusterUnprotected, loss_severity(cluster.tier()))),
+            .map(|_| (Kind::ClusterUnprotected, loss_severity(cluster.tier()))),
     }
 }
 
 impl Monitor<'_> {
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
-    pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
+    pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> Event {
         let now = self.entry.time;
         let time_left = |end: LogTime| match (end - now).started_seconds() {
             0 => String::new(),
@@ -421,13 +414,13 @@ impl Monitor<'_> {
 
         if let Some(end) = self.evaluator().maintenance_end(cluster, now) {
             let why = format!("the cluster is in maintenance{}", time_left(end));
-            return closure(incident, "maintenance", &why);
+            return closure(incident, Closure::Maintenance, &why);
         }
 
         let attributes = cluster.attributes.as_deref();
         let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
         let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
         let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
-        closure(incident, "muted", &format!("the cluster was muted{duration}{reason}"))
+        closure(incident, Closure::Muted, &format!("the cluster was muted{duration}{reason}"))
     }
 }

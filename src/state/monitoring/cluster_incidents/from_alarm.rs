@@ -4,11 +4,11 @@
 //! severe, if the cluster becomes LOST, or for a trouble that is new to the incident.
 
 use crate::incidents::Incident;
-use muster_log::{FleetEvent, FleetEventKind as Kind, IncidentKind, Severity};
+use muster_log::{FleetEventKind as Kind, IncidentKind, Severity};
 use muster_types::component::Component;
 
 use super::facts::take;
-use crate::events::cluster_event;
+use crate::events::{Details, Event, Outage, OutageStage, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Trouble};
 use crate::fleet::health::status::Status;
@@ -28,7 +28,7 @@ impl Monitor<'_> {
         id: &str,
         cluster: &Cluster,
         is_silenced: bool,
-        facts: &mut Vec<FleetEvent>,
+        facts: &mut Vec<Event>,
     ) {
         if !self.entry.has(Feature::Timelines) {
             return self.update_unheard_incident_at_level_7(id, cluster, is_silenced, facts);
@@ -40,13 +40,7 @@ impl Monitor<'_> {
         }
     }
 
-    fn raise_alarm(
-        &mut self,
-        id: &str,
-        cluster: &Cluster,
-        alarm: Alarm,
-        facts: &mut Vec<FleetEvent>,
-    ) {
+    fn raise_alarm(&mut self, id: &str, cluster: &Cluster, alarm: Alarm, facts: &mut Vec<Event>) {
         let problem = self.alarm_event(id, cluster, alarm);
         let open = self.incidents.find_open(INCIDENT, id).cloned();
         let is_new_trouble = open.as_ref().is_some_and(|it| is_new(it, alarm.trouble));
@@ -56,7 +50,7 @@ impl Monitor<'_> {
         let is_up = cluster.health.timeline().liveness() == Liveness::Up && !cluster.health.overdue;
         if notifies {
             let fact = take(facts, &[problem.kind()]).unwrap_or(problem);
-            let event = FleetEvent { severity: alarm.severity(cluster.tier()).into(), ..fact };
+            let event = fact.with_severity(alarm.severity(cluster.tier()));
             let shared_page = self.shared_page(cluster, &event, is_new_trouble);
             let start =
                 Start { cluster: Some(cluster), has_new_trouble: is_new_trouble, shared_page };
@@ -78,85 +72,80 @@ impl Monitor<'_> {
         }
         // Receivers learn of the recovery when the cluster is stable.
         for fact in facts.iter_mut().filter(|fact| fact.kind() == Kind::ClusterRecovered) {
-            fact.set_severity(Severity::None);
+            fact.severity = Severity::None;
         }
     }
 
     fn shared_page(
         &self,
         cluster: &Cluster,
-        event: &FleetEvent,
+        event: &Event,
         is_new_trouble: bool,
     ) -> Option<String> {
         if !self.entry.has(Feature::ElapsedDowntime) {
             return self.disruption_page_at_level_8(cluster, event, is_new_trouble);
         }
-        self.disruption_page(cluster, event.severity())
+        self.disruption_page(cluster, event.severity)
     }
 
     /// The event that opens or escalates the incident.
-    fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
-        let mut event = self.outage_fact(id, cluster);
-        event.set_severity(alarm.severity(cluster.tier()));
+    fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> Event {
+        let event = self.outage_fact(id, cluster).with_severity(alarm.severity(cluster.tier()));
         if !self.entry.has(Feature::ElapsedDowntime) {
             return event;
         }
-
-        let health = &cluster.health;
-        if event.kind() == Kind::ClusterDown && health.timeline().liveness() == Liveness::Absent {
-            // Short absences have added up, and nobody has reported that the cluster is down.
-            event = FleetEvent {
-                kind: Kind::ClusterMissing.into(),
-                current: Status::Missing.name().to_owned(),
-                severity: event.severity,
-                ..self.evaluator().fact(Kind::ClusterLate, id, cluster, health.status)
-            };
-        }
-        event.with_time(self.entry.time)
+        Event { time: self.entry.time, ..event }
     }
 
     /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
     /// `ClusterLost` whatever the cause is.
-    fn outage_fact(&self, id: &str, cluster: &Cluster) -> FleetEvent {
+    fn outage_fact(&self, id: &str, cluster: &Cluster) -> Event {
         let health = &cluster.health;
-        let is_down = matches!(health.timeline().liveness(), Liveness::Down(_));
-        let kind = match health.status {
-            Status::Lost => Kind::ClusterLost,
-            Status::Pending => Kind::ClusterSilent,
-            _ if health.overdue && !is_down => Kind::ClusterUnobserved,
-            Status::Missing => Kind::ClusterMissing,
-            Status::Healthy | Status::Recovering | Status::Late => Kind::ClusterDown,
-        };
+        let liveness = health.timeline().liveness();
+        let is_down = matches!(liveness, Liveness::Down(_));
+        // Short absences have added up, and nobody has reported that the cluster is down.
+        let has_added_up = liveness == Liveness::Absent && self.entry.has(Feature::ElapsedDowntime);
 
-        let mut event = self.evaluator().fact(kind, id, cluster, health.status);
-        if kind == Kind::ClusterDown {
-            let last_failure = health.timeline().last_failure().map_or("", |it| &it.problem);
-            let reason = if is_down { cluster.problem() } else { last_failure };
-            reason.clone_into(&mut event.reason);
-            "DOWN".clone_into(&mut event.current);
-            event = self.evaluator().with_outage_duration(event, cluster);
-        }
-        event
+        let stage = match health.status {
+            Status::Lost => OutageStage::Lost,
+            Status::Pending => OutageStage::NeverHeard,
+            _ if health.overdue && !is_down => OutageStage::Unobserved,
+            Status::Missing => OutageStage::Missing,
+            Status::Late if has_added_up => OutageStage::Missing,
+            Status::Healthy | Status::Recovering if has_added_up => {
+                return Event::of_cluster(id, cluster, Outage::at(OutageStage::Missing));
+            }
+            Status::Healthy | Status::Recovering | Status::Late => {
+                return self.down_event(id, cluster, is_down);
+            }
+        };
+        self.evaluator().outage_event(stage, id, cluster, health.status)
+    }
+
+    fn down_event(&self, id: &str, cluster: &Cluster, is_down_now: bool) -> Event {
+        let last_failure = cluster.health.timeline().last_failure().map_or("", |it| &it.problem);
+        let problem = non_empty(if is_down_now { cluster.problem() } else { last_failure });
+        let start = self.evaluator().recorded_outage_start(cluster).unwrap_or(self.entry.time);
+        Event::of_cluster(id, cluster, Outage { problem, ..Outage::at(OutageStage::Down) })
+            .with_duration(self.entry.time - start)
     }
 
     /// Records the troubles that have led to a notification, so that they cause no further one.
     fn note_troubles(&mut self, id: &str, cluster: &Cluster, alarm: Alarm) {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
-        let mut names = vec![alarm.trouble.name()];
+        let mut troubles = vec![alarm.trouble];
         // The notification was then about the absence, even if the alarm is still about a failure.
         let is_absent = cluster.health.timeline().liveness() == Liveness::Absent;
         if is_absent && incident.troubles.is_empty() && self.entry.has(Feature::FreshEvidence) {
-            names.push(Trouble::Absence.name());
+            troubles.push(Trouble::Absence);
         }
         if incident.troubles.is_empty() && alarm.is_confirmed() {
-            names.extend(
-                self.evaluator().contributing_troubles(cluster).into_iter().map(Trouble::name),
-            );
+            troubles.extend(self.evaluator().contributing_troubles(cluster));
         }
-        self.incidents.add_troubles(incident.id, names);
+        self.incidents.add_troubles(incident.id, troubles);
     }
 
-    fn end_alarm(&mut self, id: &str, cluster: &Cluster, facts: &mut Vec<FleetEvent>) {
+    fn end_alarm(&mut self, id: &str, cluster: &Cluster, facts: &mut Vec<Event>) {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let end = match take(facts, &[Kind::ClusterRecovered, Kind::ClusterFirstHeartbeat]) {
             Some(fact) => fact,
@@ -171,18 +160,16 @@ impl Monitor<'_> {
 /// Whether the incident has not had this trouble yet. An operator who pauses pachd needs no
 /// notification about that.
 fn is_new(incident: &Incident, trouble: Trouble) -> bool {
-    let mut known = incident.troubles.iter().map(|name| Trouble::named(name));
     match trouble {
         Trouble::Down(Component::Paused) => false,
-        Trouble::Down(component) => !known.any(|known| known.may_be(component)),
-        Trouble::Absence => !known.any(|known| known == Trouble::Absence),
+        _ => !incident.troubles.iter().any(|known| known.resembles(trouble)),
     }
 }
 
 /// Whether the problem has another severity than the incident, or has reached a stage that the
 /// incident has not had.
-fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
-    if problem.severity() != incident.severity() {
+fn is_worse(incident: &Incident, problem: &Event, alarm: Alarm) -> bool {
+    if problem.severity != incident.severity() {
         return true;
     }
     // Somebody is working on this outage, and knows that it lasts.
@@ -196,13 +183,10 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
 }
 
 /// The end of an incident that has stayed open until the cluster was stable.
-fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
+fn recovery(incident: &Incident, cluster: &Cluster) -> Event {
     let start = incident.outage_start.or(incident.last_seen).unwrap_or(incident.opened());
     let recovered = incident.calm_since.unwrap_or(start);
-    let event = FleetEvent {
-        previous: incident.problem().current.clone(),
-        current: cluster.health.status.name().to_owned(),
-        ..cluster_event(Kind::ClusterRecovered, &incident.subject, cluster)
-    };
-    event.with_duration(recovered - start)
+    let from = incident.problem().details.outage().map(|outage| outage.stage).unwrap_or_default();
+    let details = Details::Recovered { from, to: cluster.health.status };
+    Event::of_cluster(&incident.subject, cluster, details).with_duration(recovered - start)
 }

@@ -3,8 +3,6 @@
 //! An outage lasts until the cluster works again. A gap in its heartbeats, another cause or a silence
 //! does not start a new one.
 
-use muster_log::FleetEvent;
-
 use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::health::timeline::Liveness;
@@ -43,12 +41,5 @@ impl Evaluator<'_> {
             return None;
         }
         self.outage_start(cluster)
-    }
-
-    /// Gives an event the duration of the whole outage, in place of the time since a heartbeat.
-    pub(crate) fn with_outage_duration(self, event: FleetEvent, cluster: &Cluster) -> FleetEvent {
-        let Some(start) = self.recorded_outage_start(cluster) else { return event };
-        let absence = event.duration();
-        event.with_absence(absence).with_duration(self.entry.time - start)
     }
 }

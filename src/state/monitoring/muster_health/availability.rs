@@ -1,8 +1,9 @@
 //! Takes the leader's reports and the heartbeats of clusters as evidence that the group is
 //! available, and records the gaps between them as outages.
 
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEventKind, Severity};
 
+use crate::events::{Details, Event};
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Outage;
 use crate::monitoring::Monitor;
@@ -36,13 +37,11 @@ impl Monitor<'_> {
 
         self.monitoring.record_own_downtime(Outage { start, end });
         let duration = end - start;
-        let (kind, severity) = if duration >= self.monitoring.grace() {
-            (FleetEventKind::ServerUnavailable, Severity::Info)
+        let event = if duration >= self.monitoring.grace() {
+            Event::new(Details::Unavailable { is_declared: false }).with_severity(Severity::Info)
         } else {
-            (FleetEventKind::LeaderChanged, Severity::None)
+            Event::new(FleetEventKind::LeaderChanged)
         };
-        let event =
-            FleetEvent { kind: kind.into(), severity: severity.into(), ..FleetEvent::default() };
         self.record_event(event.with_duration(duration));
     }
 }

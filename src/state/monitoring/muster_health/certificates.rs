@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
-use muster_log::{FleetEventKind, RecordServerEvent, Severity};
+use muster_log::{FleetEventKind, IncidentKind, RecordServerEvent, Severity};
 
 use super::server_events::server_incident;
 use crate::State;
+use crate::events::{Certificate, Details};
 use crate::level::Feature;
 
 /// The state of a certificate that must be renewed.
@@ -24,18 +25,26 @@ impl Renewal {
     }
 }
 
-/// The report that brings the incident about a certificate up to date, if one is needed. `replica` is
-/// empty unless the certificate belongs to one replica. Without a `renewal`, the report ends the incident.
+/// The certificates that have an open incident.
+pub fn with_incident(state: &State) -> impl Iterator<Item = &Certificate> {
+    let open = state.incidents().open_of(IncidentKind::Certificate);
+    open.filter_map(|incident| match &incident.problem().details {
+        Details::CertificateExpiry { certificate, .. } => Some(certificate),
+        _ => None,
+    })
+}
+
+/// The report that brings the incident about a certificate up to date, if one is needed. Without a
+/// `renewal`, the report ends the incident.
 pub fn due_report(
     state: &State,
-    replica: &str,
-    name: &str,
+    certificate: &Certificate,
     renewal: Option<Renewal>,
 ) -> Option<RecordServerEvent> {
     let mut report = RecordServerEvent {
         kind: FleetEventKind::CertificateExpiring.into(),
-        replica: replica.to_owned(),
-        name: name.to_owned(),
+        replica: certificate.replica().unwrap_or_default().to_owned(),
+        name: certificate.name(),
         ..RecordServerEvent::default()
     };
     let (kind, subject) = server_incident(&report)?;
@@ -46,9 +55,9 @@ pub fn due_report(
     add_expiry(&mut report, renewal, state);
 
     let is_known = incident.map(|incident| incident.current_problem()).is_some_and(|known| {
-        known.kind == report.kind
-            && known.severity == report.severity
-            && known.reason == report.expires_at
+        known.kind() == report.kind()
+            && known.severity == report.severity()
+            && known.details.expiry_date().unwrap_or_default() == report.expires_at
     });
     (!is_known).then_some(report)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use muster_log::{Disruption, FleetEvent, FleetEventKind, GroupMemberState, Severity};
+use muster_log::{Disruption, GroupMemberState};
 
 use crate::fleet::health::timeline::Outage;
 use crate::monitoring::Monitoring;
@@ -51,15 +51,5 @@ impl Monitoring {
         });
         self.disconnected_regions = regions.collect();
         self.excuse_disconnected_regions(now);
-    }
-}
-
-pub(crate) fn region_event(kind: FleetEventKind, severity: Severity, region: &str) -> FleetEvent {
-    FleetEvent {
-        kind: kind.into(),
-        subject: region.to_owned(),
-        region: region.to_owned(),
-        severity: severity.into(),
-        ..FleetEvent::default()
     }
 }

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use crate::incidents::Incident;
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEventKind, IncidentKind, Severity};
 use muster_system::saturating_cast;
 
+use crate::events::{Details, Event, non_empty};
 use crate::fleet::count_licensed_clusters;
 use crate::incidents::{IncidentHandler, resolution};
 use crate::level::Feature;
@@ -30,7 +31,7 @@ impl State {
             return self.evaluate_group_at_level_2();
         }
 
-        let was_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
+        let was_quota_near = self.incidents().find_open_of_group(IncidentKind::Quota).is_some();
         let license = license_problem(self);
         let quota = quota_event(self, was_quota_near);
         let quarantine = quarantine_problem(self);
@@ -44,7 +45,7 @@ impl State {
 
         let mut incidents = self.incident_handler();
         incidents.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
-            plain_event(FleetEventKind::RestoreConfirmed, Severity::Info)
+            Event::new(FleetEventKind::RestoreConfirmed)
         });
         incidents.update_all(
             IncidentKind::Registration,
@@ -62,13 +63,12 @@ impl State {
 }
 
 impl IncidentHandler<'_> {
-    /// The reason of the `problem` is the end of the license, so another reason means another
-    /// license, which gets a new incident.
-    fn update_license_incident(&mut self, problem: Option<FleetEvent>) {
+    /// Another end means another license, which gets a new incident.
+    fn update_license_incident(&mut self, problem: Option<Event>) {
         let replaced = |incident: &Incident| resolution(incident, "the license was replaced");
-        if let Some(incident) = self.incidents.find_open(IncidentKind::License, "")
+        if let Some(incident) = self.incidents.find_open_of_group(IncidentKind::License)
             && let Some(problem) = &problem
-            && incident.problem().reason != problem.reason
+            && incident.problem().details.expiry_date() != problem.details.expiry_date()
         {
             self.update_all(IncidentKind::License, Vec::new(), replaced);
         }
@@ -77,13 +77,9 @@ impl IncidentHandler<'_> {
     }
 }
 
-pub(super) fn plain_event(kind: FleetEventKind, severity: Severity) -> FleetEvent {
-    FleetEvent { kind: kind.into(), severity: severity.into(), ..FleetEvent::default() }
-}
-
 /// The event if 80 % of the allowed clusters are registered. Once the limit `was_near`, the problem
 /// lasts until less than 70 % are registered.
-pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
+pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<Event> {
     let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
     let supported = saturating_cast::<u64>(limits::CLUSTERS_MAX);
     let licensed = state.licensing.record().and_then(|it| it.max_clusters);
@@ -94,51 +90,37 @@ pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
     if !is_near {
         return None;
     }
-    Some(FleetEvent {
-        current: limit.to_string(),
-        ..plain_event(FleetEventKind::QuotaNear, Severity::Warning)
-    })
+    Some(Event::new(Details::QuotaNear { limit }).with_severity(Severity::Warning))
 }
 
-fn quarantine_problem(state: &State) -> Option<FleetEvent> {
+fn quarantine_problem(state: &State) -> Option<Event> {
     if !state.quarantine.is_active() {
         return None;
     }
-    Some(FleetEvent {
-        current: state.quarantine.witness().to_owned(),
-        ..plain_event(FleetEventKind::RestoreQuarantined, Severity::Critical)
-    })
+    let witness = non_empty(state.quarantine.witness());
+    Some(Event::new(Details::Quarantined { witness }).with_severity(Severity::Critical))
 }
 
-fn registration_problem(state: &State) -> Option<FleetEvent> {
+fn registration_problem(state: &State) -> Option<Event> {
     if !state.has(Feature::Conditions) || !state.is_unregistered() {
         return None;
     }
-    Some(plain_event(FleetEventKind::ServerUnregistered, Severity::Critical))
+    Some(Event::new(FleetEventKind::ServerUnregistered).with_severity(Severity::Critical))
 }
 
-/// The most urgent one of [`license_notices`], with the time of the end as its reason.
-fn license_problem(state: &State) -> Option<FleetEvent> {
+/// The event for the most urgent one of the [`due_license_notices`].
+fn license_problem(state: &State) -> Option<Event> {
+    let (days_left, severity) = due_license_notices(state).pop()?;
     let end = effective_expiry(state.licensing.record()?)?;
-    let reason = prost_types::Timestamp { nanos: 0, ..end }.to_string();
-    Some(FleetEvent { reason, ..license_notices(state).pop()? })
+    let end = Some(prost_types::Timestamp { nanos: 0, ..end }.to_string());
+    Some(Event::new(Details::LicenseEnding { days_left, end }).with_severity(severity))
 }
 
-/// The events about the end of the license whose time has come, the most urgent one last.
-pub(crate) fn license_notices(state: &State) -> Vec<FleetEvent> {
+/// Those of the [`LICENSE_NOTICES`] whose time has come, the most urgent one last.
+pub(crate) fn due_license_notices(state: &State) -> Vec<(u64, Severity)> {
     let end = state.licensing.record().and_then(|it| effective_expiry(it));
     let is_due = |days: u64| {
         end.as_ref().is_some_and(|end| (state.time + Duration::from_hours(days * 24)).is_after(end))
     };
-    let due = LICENSE_NOTICES.into_iter().filter(|(days, _)| is_due(*days));
-
-    let event = |(days, severity): (u64, Severity)| {
-        let kind = if days == 0 {
-            FleetEventKind::LicenseExpired
-        } else {
-            FleetEventKind::LicenseExpiring
-        };
-        FleetEvent { current: days.to_string(), ..plain_event(kind, severity) }
-    };
-    due.map(event).collect()
+    LICENSE_NOTICES.into_iter().filter(|(days, _)| is_due(*days)).collect()
 }

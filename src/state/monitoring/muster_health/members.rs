@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, IncidentKind, Severity};
+use muster_log::{FleetEventKind, GroupMemberState, IncidentKind, Severity};
 
-use super::disconnection::{disconnected, region_event};
-use super::group::plain_event;
-use crate::incidents::closure;
+use super::disconnection::disconnected;
+use crate::events::{Closure, Details, Event};
+use crate::incidents::{Incident, closure};
 use crate::level::Feature;
 use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
@@ -40,7 +40,7 @@ impl Monitor<'_> {
             self.record_member_changes(member, &known);
         }
         for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
-            self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
+            self.record_event(member_event(FleetEventKind::MemberRemoved, member));
             self.resolve_removed_replica(&member.name);
         }
     }
@@ -55,10 +55,10 @@ impl Monitor<'_> {
         let was_voter = old.is_some_and(|old| old.votes);
 
         if old.is_none() {
-            self.record_event(member_event(FleetEventKind::MemberJoined, Severity::None, member));
+            self.record_event(member_event(FleetEventKind::MemberJoined, member));
         }
         if member.votes && !was_voter {
-            self.record_event(member_event(FleetEventKind::MemberPromoted, Severity::None, member));
+            self.record_event(member_event(FleetEventKind::MemberPromoted, member));
         }
     }
 
@@ -69,7 +69,7 @@ impl Monitor<'_> {
         {
             let incidents = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
             for incident in incidents.cloned().collect::<Vec<_>>() {
-                let event = closure(&incident, "deleted", "the replica was removed");
+                let event = closure(&incident, Closure::Deleted, "the replica was removed");
                 self.incident_handler().resolve(kind, &incident.subject, event);
             }
         }
@@ -85,7 +85,8 @@ impl Monitor<'_> {
             self.incidents.open_of(IncidentKind::RegionDisconnected).cloned().collect();
         for incident in open {
             if self.monitoring.members.iter().all(|member| member.region != incident.subject) {
-                let event = closure(&incident, "deleted", "the region has no replica any more");
+                let event =
+                    closure(&incident, Closure::Deleted, "the region has no replica any more");
                 self.incident_handler().resolve(
                     IncidentKind::RegionDisconnected,
                     &incident.subject,
@@ -101,37 +102,26 @@ impl Monitor<'_> {
         let regions = self.regions_needing_incident();
         let mut region_problems = Vec::new();
         for region in &regions {
-            region_problems.push(region_event(
-                FleetEventKind::RegionDisconnected,
-                Severity::Critical,
-                region,
-            ));
+            let event = Event::of_region(region, FleetEventKind::RegionDisconnected);
+            region_problems.push(event.with_severity(Severity::Critical));
         }
         let mut replica_problems = Vec::new();
         for member in &self.monitoring.members {
             if self.replica_needs_incident(member, &regions) {
-                replica_problems.push(member_event(
-                    FleetEventKind::MemberUnreachable,
-                    Severity::Warning,
-                    member,
-                ));
+                let event = member_event(FleetEventKind::MemberUnreachable, member);
+                replica_problems.push(event.with_severity(Severity::Warning));
             }
         }
 
         self.incident_handler().update_all(
             IncidentKind::RegionDisconnected,
             region_problems,
-            |incident| {
-                region_event(FleetEventKind::RegionReconnected, Severity::Info, &incident.subject)
-            },
+            |incident| Event::of_region(&incident.subject, FleetEventKind::RegionReconnected),
         );
         self.incident_handler().update_all(
             IncidentKind::ReplicaUnreachable,
             replica_problems,
-            |incident| FleetEvent {
-                kind: FleetEventKind::MemberReachable.into(),
-                ..incident.problem().clone()
-            },
+            reachable_again,
         );
     }
 
@@ -172,14 +162,14 @@ impl Monitor<'_> {
     }
 }
 
-pub(crate) fn member_event(
-    kind: FleetEventKind,
-    severity: Severity,
-    member: &GroupMemberState,
-) -> FleetEvent {
-    FleetEvent {
-        subject: member.name.clone(),
-        current: member.id.clone(),
-        ..plain_event(kind, severity)
+pub(crate) fn member_event(kind: FleetEventKind, member: &GroupMemberState) -> Event {
+    Event::about(&member.name, Details::Member { kind, replica_id: member.id.clone() })
+}
+
+fn reachable_again(incident: &Incident) -> Event {
+    let mut event = incident.problem().clone();
+    if let Details::Member { kind, .. } = &mut event.details {
+        *kind = FleetEventKind::MemberReachable;
     }
+    event
 }

@@ -82,8 +82,10 @@ impl Monitor<'_> {
     /// When the current outage of the public address began, if clusters confirm one.
     fn address_outage_start(&self) -> Option<LogTime> {
         let problems = self.incidents.open_of(IncidentKind::ReplicaProblem);
-        let about_address =
-            problems.filter(|it| ADDRESS_PROBLEMS.contains(&it.problem().current.as_str()));
+        let about_address = problems.filter(|incident| {
+            let label = incident.problem().details.problem_label();
+            label.is_some_and(|label| ADDRESS_PROBLEMS.contains(&label))
+        });
         let opened = about_address.map(|it| it.opened()).min()?;
         self.first_witnessed_trouble(opened)
     }

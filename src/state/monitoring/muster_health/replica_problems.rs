@@ -1,13 +1,12 @@
 //! Incidents about the problems of replicas. The leader decides which problems last, and supplies
 //! their texts, so a new kind of problem needs no feature level.
 
-use muster_log::{
-    FleetEvent, FleetEventKind, IncidentKind, LastingProblem, RecordProblems, Rejection,
-};
+use muster_log::{IncidentKind, LastingProblem, RecordProblems, Rejection};
 
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::events::{Closure, Details, Event};
 use crate::incidents::{closure, resolution};
 use crate::level::Feature;
 use crate::{State, limits, owner, rejection};
@@ -45,7 +44,7 @@ impl ReplicatedCommand for RecordProblems {
         }
         for subject in &self.removed {
             if let Some(incident) = handler.incidents.find_open(KIND, subject) {
-                let end = closure(incident, "deleted", "the replica was removed");
+                let end = closure(incident, Closure::Deleted, "the replica was removed");
                 handler.resolve(KIND, subject, end);
             }
         }
@@ -56,18 +55,13 @@ impl ReplicatedCommand for RecordProblems {
     }
 }
 
-fn opening(problem: &LastingProblem) -> FleetEvent {
-    let mut event = FleetEvent {
-        kind: FleetEventKind::ReplicaProblem.into(),
-        subject: problem.replica.clone(),
-        current: problem.label.clone(),
-        reason: problem.text.clone(),
-        severity: problem.severity().into(),
-        ..FleetEvent::default()
+fn opening(problem: &LastingProblem) -> Event {
+    let label = problem.label.clone();
+    let text = problem.text.clone();
+    let event = if problem.connector.is_empty() {
+        Event::about(&problem.replica, Details::ReplicaProblem { label, text })
+    } else {
+        Event::about(&problem.connector, Details::ConnectorFailing { label, text })
     };
-    if !problem.connector.is_empty() {
-        event.set_kind(FleetEventKind::ConnectorFailing);
-        event.subject.clone_from(&problem.connector);
-    }
-    event
+    event.with_severity(problem.severity())
 }

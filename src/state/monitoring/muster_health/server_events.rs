@@ -1,13 +1,13 @@
 //! What replicas report about their backups, certificates and audit files.
 
 use muster_log::{
-    FleetEvent, FleetEventKind, IncidentKind, RecordServerEvent, Rejection, RejectionKind, Severity,
+    FleetEventKind, IncidentKind, RecordServerEvent, Rejection, RejectionKind, Severity,
 };
 
-use super::group::plain_event;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::events::Event;
 use crate::incidents::resolution;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
@@ -41,12 +41,15 @@ impl ReplicatedCommand for RecordServerEvent {
         limits::check_text("name", &self.name, limits::TEXT_BYTES_MAX)?;
         limits::check_text("expires_at", &self.expires_at, limits::TEXT_BYTES_MAX)?;
 
-        let event = FleetEvent {
+        // A report has the same loose fields as a stored event.
+        let event = Event::load(muster_log::FleetEvent {
+            kind: self.kind,
             subject: self.replica.clone(),
             current: self.name.clone(),
             reason: self.expires_at.clone(),
-            ..plain_event(self.kind(), *severity)
-        };
+            severity: (*severity).into(),
+            ..muster_log::FleetEvent::default()
+        });
         state.monitor().record_server_event(self, event);
         Ok(())
     }
@@ -68,7 +71,7 @@ pub fn server_incident(report: &RecordServerEvent) -> Option<(IncidentKind, Stri
 
 impl Monitor<'_> {
     /// A report with a severity opens or updates its incident, and one without resolves it.
-    fn record_server_event(&mut self, report: &RecordServerEvent, event: FleetEvent) {
+    fn record_server_event(&mut self, report: &RecordServerEvent, event: Event) {
         if !self.entry.has(Feature::Incidents) {
             return self.record_event(event);
         }
@@ -77,7 +80,7 @@ impl Monitor<'_> {
         };
 
         if report.severity() != Severity::None {
-            let problem = FleetEvent { severity: report.severity, ..event };
+            let problem = event.with_severity(report.severity());
             self.incident_handler().raise(kind, &subject, problem.clone(), None);
             // Another date alone notifies nobody.
             if let Some(incident) = self.incidents.find_open(kind, &subject) {

@@ -8,9 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind};
-
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
+use crate::events::{Details, Event, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::Silence;
@@ -207,15 +206,10 @@ impl Monitor<'_> {
         }
 
         for (name, ids) in ended {
-            let end = silence_event(FleetEventKind::MaintenanceEnded, &name, principal);
-            self.record_event(FleetEvent { previous: ids_text(ids), ..end });
+            self.record_event(end_event(&name, &ids_text(ids)).by(principal));
         }
         for ((name, end, reason), ids) in started {
-            let event = FleetEvent {
-                current: ids_text(ids),
-                reason: reason.clone(),
-                ..silence_event(FleetEventKind::MaintenanceStarted, name, principal)
-            };
+            let event = start_event(name, &ids_text(ids), reason).by(principal);
             self.record_event(event.with_duration(end - now));
         }
     }
@@ -231,13 +225,13 @@ fn silences_missing_from<'a>(
         .filter(move |silence| !silence.is_muted_attribute() && !others.contains(silence))
 }
 
-pub(crate) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -> FleetEvent {
-    FleetEvent {
-        kind: kind.into(),
-        subject: name.to_owned(),
-        principal: principal.to_owned(),
-        ..FleetEvent::default()
-    }
+pub(crate) fn start_event(name: &str, target: &str, reason: &str) -> Event {
+    let details = Details::SilenceStarted { target: non_empty(target), reason: non_empty(reason) };
+    Event::about(name, details)
+}
+
+pub(crate) fn end_event(name: &str, target: &str) -> Event {
+    Event::about(name, Details::SilenceEnded { target: non_empty(target) })
 }
 
 /// Lists the IDs, within the size limit that the list of a planned silence has.

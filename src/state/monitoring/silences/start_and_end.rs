@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{FleetEvent, FleetEventKind, NextOccurrence};
+use muster_log::NextOccurrence;
 
-use super::immediate::silence_event;
+use super::immediate::{end_event, start_event};
 use super::planned::{PlannedSilence, PlannedSilences};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::Silence;
@@ -148,25 +148,18 @@ impl Monitor<'_> {
         principal: &str,
         now: LogTime,
     ) {
-        let event = |kind| silence_event(kind, name, principal);
-
         // A running silence that is replaced by another running one continues.
         let is_past_occurrence = |it: &Silence| it.recurs() && it.lasts_until() <= now;
         if let Some(ended) = stopped
             && (started.is_none() || is_past_occurrence(ended))
         {
-            let event = event(FleetEventKind::MaintenanceEnded);
-            self.record_event(FleetEvent { previous: ended.target_text(), ..event });
+            self.record_event(end_event(name, &ended.target_text()).by(principal));
         }
 
         if let Some(silence) = started {
             let is_punctual = now - silence.start() < PUNCTUAL_DELAY_MAX;
             let counted_from = if is_punctual { silence.start() } else { now };
-            let event = FleetEvent {
-                current: silence.target_text(),
-                reason: silence.reason.clone(),
-                ..event(FleetEventKind::MaintenanceStarted)
-            };
+            let event = start_event(name, &silence.target_text(), &silence.reason).by(principal);
             self.record_event(event.with_duration(silence.lasts_until() - counted_from));
         }
     }

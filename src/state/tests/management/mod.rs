@@ -145,7 +145,11 @@ impl World {
             // The newest event.
             "event" => {
                 let event = state.events().after(0).next_back().unwrap();
-                format!("{} by {}", event_sentence(event), event.principal)
+                format!(
+                    "{} by {}",
+                    event_sentence(event),
+                    event.principal.as_deref().unwrap_or_default()
+                )
             }
             "client" => {
                 let client = state.identity().clients().get(line.words[1]).unwrap();

@@ -243,12 +243,14 @@ pub(super) fn evaluate(replica: &mut ScriptReplica, term: u64) {
 fn check_events(replica: &ScriptReplica, expected: &Expect) {
     let events = replica.state.events().after(0);
     let lines = events.map(|event| {
-        let severity = severity_name(event.severity());
-        let notes: Vec<_> =
-            [severity, &event.suppressed].into_iter().filter(|it| !it.is_empty()).collect();
+        let severity = severity_name(event.severity);
+        let notes: Vec<_> = [severity, event.suppressed.map_or("", |it| it.name())]
+            .into_iter()
+            .filter(|it| !it.is_empty())
+            .collect();
         format!(
             "{:<4} {}: {}{}\n",
-            event.time_us / 60_000_000,
+            event.time.as_micros() / 60_000_000,
             kind_name(event.kind()),
             event_sentence(event),
             if notes.is_empty() { String::new() } else { format!(" [{}]", notes.join(" ")) },

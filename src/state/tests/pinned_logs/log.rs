@@ -45,7 +45,7 @@ impl Log {
         &self,
         levels: Levels,
         mut observe: impl FnMut(&Command, u32, &Reply),
-    ) -> String {
+    ) -> (String, State) {
         let mut state = State::default();
         state.raise_level(levels.first);
 
@@ -73,7 +73,7 @@ impl Log {
             }
         }
         hash.update(state.digest());
-        hex::encode(&hash.finalize()[..8])
+        (hex::encode(&hash.finalize()[..8]), state)
     }
 
     /// Reads logs that are separated by blank lines.

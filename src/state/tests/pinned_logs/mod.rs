@@ -9,7 +9,8 @@ mod release;
 use std::collections::BTreeSet;
 
 use muster_hooks::{Mutant, activate_mutant};
-use muster_state::level;
+use muster_state::events::Event;
+use muster_state::{State, level};
 
 use self::coverage::Coverage;
 pub(crate) use self::recording::Recorder;
@@ -26,17 +27,28 @@ pub(crate) fn newest_logs() -> Vec<Vec<log::Entry>> {
 fn changed_levels(release: &Release, pinned: &PinnedLog, coverage: &mut Coverage) -> Vec<String> {
     let mut changed = Vec::new();
     for (position, &levels) in release.levels.iter().enumerate() {
-        let digest = pinned.log.replay(levels, |command, level, reply| {
+        let (digest, state) = pinned.log.replay(levels, |command, level, reply| {
             // An upgrade has only half of the log at each level.
             if levels.first == levels.last {
                 coverage.add(command, level, reply);
             }
         });
+        assert_events_survive_loading(&state, &pinned.log.name);
         if digest != pinned.digests[position] {
             changed.push(levels.to_string());
         }
     }
     changed
+}
+
+/// Loading gives each event the same details that its rule has given it.
+fn assert_events_survive_loading(state: &State, log: &str) {
+    let updates = state.incidents().iter().flat_map(|incident| &incident.updates);
+    let latest = state.incidents().iter().filter_map(|incident| incident.latest_problem.as_ref());
+    let logged = state.events().after(0).map(AsRef::as_ref);
+    for event in updates.map(|update| &update.event).chain(latest).chain(logged) {
+        assert_eq!(Event::load(event.record()), *event, "{log}");
+    }
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn pin_the_recorded_logs() {
     logs.extend(logs_of_callers(&logs));
 
     let pin = |log: Log| {
-        let digests = levels.iter().map(|&levels| log.replay(levels, |_, _, _| ())).collect();
+        let digests = levels.iter().map(|&levels| log.replay(levels, |_, _, _| ()).0).collect();
         PinnedLog { log, digests }
     };
     let logs = logs.into_iter().map(pin).collect();

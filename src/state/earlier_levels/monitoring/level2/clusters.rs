@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEventKind, Severity};
 
-use crate::events::cluster_event;
+use crate::events::{Event, Outage, OutageStage, Suppression, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
 use crate::level::Feature;
-use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind};
+use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::{Evaluator, Monitor};
 use crate::time::LogTime;
 
 /// Seconds without a first heartbeat until there is an event: a day.
 const PENDING_TIME: Duration = Duration::from_hours(24);
-
-const DISRUPTION: &str = "disruption";
 
 impl Evaluator<'_> {
     /// Whether the problem of a cluster is notified, and when that must be evaluated again.
@@ -35,7 +33,8 @@ impl Evaluator<'_> {
                 // A cluster that is LOST does not change its state any more.
                 let is_flapping = flapping && status != Status::Lost;
                 let suppression = self.suppression(cluster, is_flapping, now);
-                let is_kept = suppression == Some(DISRUPTION) && cluster.health.alerted;
+                let is_kept =
+                    suppression == Some(Suppression::Disruption) && cluster.health.alerted;
                 (suppression.is_none() || is_kept, None)
             }
             Status::Healthy | Status::Recovering | Status::Late => (false, None),
@@ -43,21 +42,21 @@ impl Evaluator<'_> {
     }
 
     /// Why a problem of the cluster is not notified.
-    fn suppression(self, cluster: &Cluster, flapping: bool, now: LogTime) -> Option<&'static str> {
-        self.silenced_by(cluster, now).or(flapping.then_some("flapping")).or(self
+    fn suppression(self, cluster: &Cluster, flapping: bool, now: LogTime) -> Option<Suppression> {
+        self.silenced_by(cluster, now).or(flapping.then_some(Suppression::Flapping)).or(self
             .monitoring
             .level2
             .disruptions
             .is_disrupted(cluster.region())
-            .then_some(DISRUPTION))
+            .then_some(Suppression::Disruption))
     }
 }
 
 impl Monitor<'_> {
     /// Records an event of a heartbeat. A disruption hides the recoveries that need no notification.
-    pub(crate) fn record_arrival_at_level_2(&mut self, event: FleetEvent) {
+    pub(crate) fn record_arrival_at_level_2(&mut self, event: Event) {
         let is_hidden = event.kind() == FleetEventKind::ClusterRecovered
-            && event.severity() == Severity::None
+            && event.severity == Severity::None
             && self.monitoring.level2.disruptions.is_disrupted(&event.region);
         if !is_hidden {
             self.record_event(event);
@@ -86,15 +85,12 @@ impl Monitor<'_> {
                 (FleetEventKind::ClusterFlappingEnded, Severity::Info)
             };
             let severity = if other.is_none() { severity } else { Severity::None };
-            self.record_event(FleetEvent {
-                severity: severity.into(),
-                suppressed: other.unwrap_or_default().to_owned(),
-                ..cluster_event(kind, &id, &cluster)
-            });
+            let event = Event::of_cluster(&id, &cluster, kind);
+            self.record_event(Event { severity, suppressed: other, ..event });
         }
         if old.in_maintenance && !evaluation.in_maintenance && evaluation.status >= Status::Late {
             // The overrun has no severity, because the event of the cluster's state is notified.
-            let overrun = cluster_event(FleetEventKind::MaintenanceOverrun, &id, &cluster);
+            let overrun = Event::of_cluster(&id, &cluster, FleetEventKind::MaintenanceOverrun);
             self.record_event(overrun);
         }
 
@@ -115,13 +111,14 @@ impl Monitor<'_> {
             Severity::None
         };
         let suppressed = if is_problem && !evaluation.alerted { suppression } else { None };
-        self.record_event(FleetEvent {
-            previous: old.status.name().to_owned(),
-            current: evaluation.status.name().to_owned(),
-            reason: cluster.problem().to_owned(),
-            severity: severity.into(),
-            suppressed: suppressed.unwrap_or_default().to_owned(),
-            ..cluster_event(event_kind(evaluation.status), &id, &cluster)
+        // Only a heartbeat ends a problem, so the new state is never that of a working cluster.
+        let Some(stage) = OutageStage::of_status(evaluation.status) else { return };
+        let problem = non_empty(cluster.problem());
+        let outage = Outage { previous: Some(old.status), problem, ..Outage::at(stage) };
+        self.record_event(Event {
+            severity,
+            suppressed,
+            ..Event::of_cluster(&id, &cluster, outage)
         });
     }
 
@@ -139,12 +136,8 @@ impl Monitor<'_> {
         let Some(cluster) = self.fleet.get(id) else { return };
         let suppression = self.evaluator().suppression(cluster, cluster.health.flapping, now);
         let severity = if suppression.is_none() { Severity::Warning } else { Severity::None };
-        let event = FleetEvent {
-            severity: severity.into(),
-            suppressed: suppression.unwrap_or_default().to_owned(),
-            ..cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster)
-        };
-        self.record_event(event);
+        let event = Event::of_cluster(id, cluster, FleetEventKind::ClusterSecretRejected);
+        self.record_event(Event { severity, suppressed: suppression, ..event });
     }
 }
 

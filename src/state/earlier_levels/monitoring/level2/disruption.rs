@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity};
+use muster_log::{Disruption, FleetEventKind, MonitoringRecord, Severity};
 
+use crate::events::{Details, Event};
 use crate::fleet::health::counts::ClusterCounts;
 use crate::fleet::health::status::Status;
 use crate::monitoring::Monitor;
@@ -122,7 +123,7 @@ impl Monitor<'_> {
     fn update_fleet_disruption(
         &mut self,
         regions: &BTreeMap<&str, RegionCounts>,
-        mut events: Vec<FleetEvent>,
+        mut events: Vec<Event>,
         now: LogTime,
     ) {
         let large = regions.iter().filter(|(_, it)| it.clusters >= CLUSTERS_MIN);
@@ -169,15 +170,9 @@ fn count_by_region(counts: &ClusterCounts) -> BTreeMap<&str, RegionCounts> {
     regions
 }
 
-fn region_event(kind: FleetEventKind, region: &str, problems: u64) -> FleetEvent {
+fn region_event(kind: FleetEventKind, region: &str, troubled: u64) -> Event {
     let is_start = matches!(kind, FleetEventKind::RegionDisrupted | FleetEventKind::FleetDisrupted);
     let severity = if is_start { Severity::Critical } else { Severity::Info };
-    FleetEvent {
-        kind: kind.into(),
-        subject: region.to_owned(),
-        region: region.to_owned(),
-        count: problems,
-        severity: severity.into(),
-        ..FleetEvent::default()
-    }
+    let details = Details::Disruption { kind, troubled, total: None, problem: None };
+    Event::of_region(region, details).with_severity(severity)
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use muster_log::{EventLimit, FleetEvent, Severity};
+use muster_log::{EventLimit, Severity};
 
-use crate::events::{EventLog, is_about_cluster};
+use crate::events::{Details, Event, EventLog, is_about_cluster};
 use crate::level::{AppliedEntry, Feature};
 use crate::time::LogTime;
 
@@ -31,20 +31,20 @@ fn window_key(window: &EventLimit) -> WindowKey {
 
 impl EventWindows {
     /// Records an event; the log sets its number. Events of clusters beyond the limit are counted.
-    pub(crate) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
+    pub(crate) fn record(&mut self, log: &mut EventLog, event: Event) {
         if !is_about_cluster(event.kind()) {
             log.push(event);
             return;
         }
 
         let mut new = EventLimit {
-            kind: event.kind,
+            kind: event.kind().into(),
             region: event.region.clone(),
-            notified: event.severity() != Severity::None,
+            notified: event.severity != Severity::None,
             ..EventLimit::default()
         }
-        .with_start(event.time());
-        self.end_window(log, &window_key(&new), event.time(), event.index);
+        .with_start(event.time);
+        self.end_window(log, &window_key(&new), event.time, event.index);
         if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&window_key(&new)) {
             // Clusters can report any number of regions, so further regions share one window.
             new.region = String::new();
@@ -56,7 +56,7 @@ impl EventWindows {
             log.push(event);
         } else {
             window.omitted += 1;
-            window.severity = window.severity.max(event.severity);
+            window.severity = window.severity.max(event.severity.into());
         }
     }
 
@@ -75,15 +75,10 @@ impl EventWindows {
         }
         let Some(window) = self.windows.remove(key) else { return };
         if window.omitted > 0 {
-            let event = FleetEvent {
-                index,
-                kind: window.kind,
-                region: window.region,
-                count: window.omitted,
-                severity: window.severity,
-                ..FleetEvent::default()
-            };
-            log.push(event.with_time(now));
+            let event =
+                Event::new(Details::Counted { kind: window.kind(), clusters: window.omitted });
+            let severity = window.severity();
+            log.push(Event { index, time: now, severity, region: window.region, ..event });
         }
     }
 
@@ -98,12 +93,12 @@ impl EventWindows {
 
 impl EventLog {
     /// Level 1 records nothing.
-    pub(crate) fn record_at_level_2(&mut self, entry: AppliedEntry, event: FleetEvent) {
+    pub(crate) fn record_at_level_2(&mut self, entry: AppliedEntry, event: Event) {
         if !entry.has(Feature::FleetMonitoring) {
             return;
         }
         let mut windows = std::mem::take(&mut self.level2);
-        windows.record(self, FleetEvent { index: entry.index, ..event }.with_time(entry.time));
+        windows.record(self, Event { index: entry.index, time: entry.time, ..event });
         self.level2 = windows;
     }
 

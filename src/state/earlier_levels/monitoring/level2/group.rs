@@ -1,11 +1,12 @@
 //! Events about regions, replicas, a restore and the license.
 
-use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, Severity};
+use muster_log::{FleetEventKind, GroupMemberState, Severity};
 
 use crate::State;
+use crate::events::{Details, Event};
 use crate::monitoring::Monitor;
-use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
-use crate::monitoring::muster_health::group::{license_notices, quota_event};
+use crate::monitoring::muster_health::disconnection::disconnected;
+use crate::monitoring::muster_health::group::{due_license_notices, quota_event};
 use crate::monitoring::muster_health::members::member_event;
 use crate::time::LogTime;
 
@@ -20,10 +21,12 @@ impl State {
             self.fleet.all_changed();
         }
 
-        let notices = license_notices(self);
+        let notices = due_license_notices(self);
         let number = u32::try_from(notices.len()).unwrap_or(0);
         let last = std::mem::replace(&mut self.monitoring.level2.license_notices, number);
-        let license = if number > last { notices.into_iter().next_back() } else { None };
+        let license = notices.last().filter(|_| number > last).map(|&(days_left, severity)| {
+            Event::new(Details::LicenseEnding { days_left, end: None }).with_severity(severity)
+        });
         let quota = quota_event(self, self.monitoring.level2.quota_near);
         let was_near = std::mem::replace(&mut self.monitoring.level2.quota_near, quota.is_some());
         let quota = if was_near { None } else { quota };
@@ -41,15 +44,10 @@ impl Monitor<'_> {
             return;
         }
         self.monitoring.level2.quarantined = is_quarantined;
-        let (kind, severity) = if is_quarantined {
-            (FleetEventKind::RestoreQuarantined, Severity::Critical)
+        self.record_event(if is_quarantined {
+            Event::new(Details::Quarantined { witness: None }).with_severity(Severity::Critical)
         } else {
-            (FleetEventKind::RestoreConfirmed, Severity::Info)
-        };
-        self.record_event(FleetEvent {
-            kind: kind.into(),
-            severity: severity.into(),
-            ..FleetEvent::default()
+            Event::new(FleetEventKind::RestoreConfirmed).with_severity(Severity::Info)
         });
     }
 
@@ -60,13 +58,14 @@ impl Monitor<'_> {
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
             self.record_event(
-                region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
+                Event::of_region(&old.region, FleetEventKind::RegionReconnected)
+                    .with_severity(Severity::Info)
                     .with_duration(self.entry.time - old.since()),
             );
         }
         for region in regions.iter().filter(|it| !before.iter().any(|old| old.region == **it)) {
             let kind = FleetEventKind::RegionDisconnected;
-            self.record_event(region_event(kind, Severity::Critical, region));
+            self.record_event(Event::of_region(region, kind).with_severity(Severity::Critical));
         }
     }
 
@@ -85,10 +84,10 @@ impl Monitor<'_> {
             && !disconnected(&self.monitoring.members).contains(region)
         {
             let kind = FleetEventKind::MemberUnreachable;
-            self.record_event(member_event(kind, Severity::Warning, member));
+            self.record_event(member_event(kind, member).with_severity(Severity::Warning));
         } else if was_unreachable && !member.unreachable {
             let kind = FleetEventKind::MemberReachable;
-            self.record_event(member_event(kind, Severity::Info, member));
+            self.record_event(member_event(kind, member).with_severity(Severity::Info));
         }
     }
 
@@ -105,7 +104,7 @@ impl Monitor<'_> {
             self.record_reachability_at_level_2(member, &known);
         }
         for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
-            self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
+            self.record_event(member_event(FleetEventKind::MemberRemoved, member));
         }
     }
 }

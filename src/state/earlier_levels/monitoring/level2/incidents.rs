@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::events::{Details, Event};
 use crate::incidents::{Incident, IncidentUpdate};
-use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind, Severity};
+use muster_log::{FleetEventKind, IncidentChange, IncidentKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::incidents::new_incident;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
-use crate::monitoring::muster_health::disconnection::region_event;
 use crate::{LogTime, State};
 
 impl State {
@@ -30,35 +30,44 @@ impl State {
 
     /// Whether the whole fleet is disrupted, at any feature level.
     pub fn is_fleet_disrupted(&self) -> bool {
-        self.incidents().find_open(IncidentKind::FleetDisrupted, "").is_some()
+        self.incidents().find_open_of_group(IncidentKind::FleetDisrupted).is_some()
             || self.monitoring.level2.disruptions.fleet().is_some()
     }
 
     fn problems_at_level_2(&self) -> impl Iterator<Item = Incident> {
-        use FleetEventKind as Event;
         let monitoring = &self.monitoring;
         let arrivals = &self.fleet.arrivals;
-        let critical = move |kind, event, (region, since): (&str, LogTime)| {
-            let event = region_event(event, Severity::Critical, region);
+        let critical = move |kind, details: Details, (region, since): (&str, LogTime)| {
+            let event = Event::of_region(region, details).with_severity(Severity::Critical);
             opened(new_incident(kind, region, &event, None, arrivals), event, since)
         };
 
+        let disruption =
+            |kind| Details::Disruption { kind, troubled: 0, total: None, problem: None };
+
         let quarantine = self.quarantine.since().map(move |since| {
-            critical(IncidentKind::Quarantine, Event::RestoreQuarantined, ("", since))
+            critical(IncidentKind::Quarantine, Details::Quarantined { witness: None }, ("", since))
         });
         let fleet = monitoring.level2.disruptions.fleet();
         // A disruption of the fleet replaces the disruptions of its regions.
         let regions =
             if fleet.is_none() { Some(monitoring.level2.disruptions.regions()) } else { None };
-        let regions = regions
-            .into_iter()
-            .flatten()
-            .map(move |it| critical(IncidentKind::RegionDisrupted, Event::RegionDisrupted, it));
+        let regions = regions.into_iter().flatten().map(move |it| {
+            critical(IncidentKind::RegionDisrupted, disruption(FleetEventKind::RegionDisrupted), it)
+        });
         let fleet = fleet.map(move |since| {
-            critical(IncidentKind::FleetDisrupted, Event::FleetDisrupted, ("", since))
+            critical(
+                IncidentKind::FleetDisrupted,
+                disruption(FleetEventKind::FleetDisrupted),
+                ("", since),
+            )
         });
         let disconnected = monitoring.disconnected_regions().map(move |it| {
-            critical(IncidentKind::RegionDisconnected, Event::RegionDisconnected, it)
+            critical(
+                IncidentKind::RegionDisconnected,
+                FleetEventKind::RegionDisconnected.into(),
+                it,
+            )
         });
 
         let unhealthy = self.fleet.counts().unhealthy_after(None);
@@ -78,16 +87,16 @@ impl State {
     }
 }
 
-fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
-    let update = IncidentUpdate::new(IncidentChange::Opened, event.with_time(since));
+fn opened(incident: Incident, event: Event, since: LogTime) -> Incident {
+    let update = IncidentUpdate::new(IncidentChange::Opened, Event { time: since, ..event });
     Incident { updates: vec![update], ..incident }
 }
 
 impl Evaluator<'_> {
     /// The event that describes the absence of a cluster.
-    pub(crate) fn problem_event(self, id: &str, cluster: &Cluster) -> Option<FleetEvent> {
+    pub(crate) fn problem_event(self, id: &str, cluster: &Cluster) -> Option<Event> {
         let (event, severity) = self.unheard_problem(id, cluster)?;
         let event = self.fact(event, id, cluster, cluster.health.status);
-        Some(FleetEvent { severity: severity.into(), ..event })
+        Some(event.with_severity(severity))
     }
 }

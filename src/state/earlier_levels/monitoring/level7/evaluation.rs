@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use muster_log::{ConditionKind, FleetEvent};
+use muster_log::ConditionKind;
 
+use crate::events::Event;
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
@@ -73,7 +74,7 @@ impl Monitor<'_> {
     }
 
     /// A heartbeat causes no evaluation. Only its own event is recorded.
-    pub(crate) fn record_arrival_at_level_7(&mut self, id: &str, arrival: Option<FleetEvent>) {
+    pub(crate) fn record_arrival_at_level_7(&mut self, id: &str, arrival: Option<Event>) {
         if self.entry.has(Feature::Incidents) {
             self.update_incidents(id, Vec::from_iter(arrival));
         } else if let Some(arrival) = arrival {

@@ -1,7 +1,8 @@
 //! The incident of a cluster follows from its state alone.
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEventKind, IncidentKind, Severity};
 
+use crate::events::Event;
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
@@ -70,7 +71,7 @@ impl Monitor<'_> {
             };
 
             self.fleet.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
-            self.incidents.add_troubles(incident.id, [trouble.name()]);
+            self.incidents.add_troubles(incident.id, [trouble]);
         }
     }
 
@@ -79,7 +80,7 @@ impl Monitor<'_> {
         id: &str,
         cluster: &Cluster,
         is_silenced: bool,
-        facts: &mut Vec<FleetEvent>,
+        facts: &mut Vec<Event>,
     ) {
         let problem = self.evaluator().unheard_problem(id, cluster);
         self.update_incident(

@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEventKind, IncidentKind, Severity};
 
+use crate::events::{Details, Event, non_empty};
 use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::counts::{CountedBy, GroupCounts};
 use crate::fleet::health::timeline::Liveness;
@@ -16,7 +17,6 @@ use crate::fleet::{Cluster, OWN_ID};
 use crate::incidents::new_incident;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
-use crate::monitoring::muster_health::disconnection::region_event;
 use crate::time::DurationExt as _;
 
 /// Smaller regions are never disrupted.
@@ -96,7 +96,7 @@ impl Monitor<'_> {
     }
 
     fn has_fleet_incident(&self) -> bool {
-        self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()
+        self.incidents.find_open_of_group(IncidentKind::FleetDisrupted).is_some()
     }
 
     fn update_fleet_incident(&mut self, all: Share, worst_region: Share) {
@@ -144,28 +144,28 @@ impl Monitor<'_> {
         } else {
             (FleetEventKind::RegionDisrupted, FleetEventKind::RegionRecovered)
         };
-        let event = |kind| FleetEvent {
-            count: share.problems(),
-            current: share.clusters.to_string(),
-            ..region_event(kind, Severity::Critical, region)
+        let event = |kind, problem| {
+            let total = Some(share.clusters);
+            let details = Details::Disruption { kind, troubled: share.problems(), total, problem };
+            Event::of_region(region, details).with_severity(Severity::Critical)
         };
 
         if !is_disrupted {
             let calm_time = self.incidents.mark_calm(kind, region, self.entry.time);
             if calm_time >= self.monitoring.grace().times(RECOVERY_PERIODS) {
-                self.incident_handler().resolve(kind, region, event(end));
+                self.incident_handler().resolve(kind, region, event(end, None));
             }
             return;
         }
 
-        let mut opening = event(start);
+        let mut problem = None;
         let is_new = self.incidents.find_open(kind, region).is_none();
         if is_new && share.failing > share.absent {
             let region = (kind == IncidentKind::RegionDisrupted).then_some(region);
-            opening.reason = self.fleet.most_common_problem(region);
+            problem = non_empty(&self.fleet.most_common_problem(region));
         }
         self.incidents.end_calm(kind, region);
-        self.incident_handler().raise(kind, region, opening, None);
+        self.incident_handler().raise(kind, region, event(start, problem), None);
     }
 
     /// The page that a cluster shares with an open disruption, if it had stopped working when that began.
@@ -173,14 +173,14 @@ impl Monitor<'_> {
     pub(crate) fn disruption_page_at_level_8(
         &self,
         cluster: &Cluster,
-        event: &FleetEvent,
+        event: &Event,
         is_new_trouble: bool,
     ) -> Option<String> {
         if is_new_trouble {
             return None;
         }
         // A less severe event opens a new incident.
-        let severity = event.severity();
+        let severity = event.severity;
         let new = new_incident(
             IncidentKind::ClusterUnheard,
             &event.subject,
@@ -191,7 +191,7 @@ impl Monitor<'_> {
         let open = self.incidents.find_open(IncidentKind::ClusterUnheard, &event.subject);
         let incident = open.filter(|it| it.severity() <= severity).map_or(&new, AsRef::as_ref);
 
-        let of_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "");
+        let of_fleet = self.incidents.find_open_of_group(IncidentKind::FleetDisrupted);
         let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
         let disruption = of_region.or(of_fleet)?;
         // A cluster that stays down while most others are back has a cause of its own.

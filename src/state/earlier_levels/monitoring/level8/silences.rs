@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, SetClusterAttributes, SilenceRecord};
+use muster_log::{SetClusterAttributes, SilenceRecord};
 
 use crate::LogTime;
 use crate::fleet::Cluster;
@@ -11,7 +11,7 @@ use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::Silence;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
-use crate::monitoring::silences::immediate::{ids_text, silence_event};
+use crate::monitoring::silences::immediate::{end_event, ids_text, start_event};
 use crate::monitoring::{Evaluator, Monitor};
 
 impl Evaluator<'_> {
@@ -126,19 +126,15 @@ impl Monitor<'_> {
             }
         }
 
-        let event = |kind, name: &str| silence_event(kind, name, principal);
         for (name, ids) in ended {
-            let end = event(FleetEventKind::MaintenanceEnded, &name);
-            self.record_event(FleetEvent { previous: ids_text(ids), ..end });
+            self.record_event(end_event(&name, &ids_text(ids)).by(principal));
         }
         if !started.is_empty()
             && let Some((_, new)) = changed.first()
         {
-            let event = FleetEvent {
-                current: ids_text(started),
-                reason: new.maintenance_reason.clone(),
-                ..event(FleetEventKind::MaintenanceStarted, &new.maintenance_name)
-            };
+            let event =
+                start_event(&new.maintenance_name, &ids_text(started), &new.maintenance_reason)
+                    .by(principal);
             self.record_event(event.with_duration(new.maintenance_until - self.entry.time));
         }
     }
