@@ -24,7 +24,7 @@ route:
     #   receiver: none
     # Muster has decided which of its alerts belong to one page, as it does for PagerDuty.
     - matchers: ['muster!=""', 'page!=""']
-      group_by: [severity, muster, page, restore]
+      group_by: [severity, page, restore]
       group_interval: 1m
     # An outage fires further alerts as it lasts. Without `alertname` in the group, they are one page.
     - matchers: ['muster=""', 'alertname=~"MusterClusters(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
@@ -41,6 +41,23 @@ route:
 
 receivers:
   - name: none
+  # Keep the services that you use. Alertmanager's default title starts with the ID of the page, so each of them
+  # gets the summary of the first alert instead, which names the problem and the cluster.
   - name: operators
-    webhook_configs:
-      - url: http://receiver.example/alerts
+    slack_configs:
+      - api_url: http://receiver.example/slack
+        send_resolved: true
+        title: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'
+    email_configs:
+      - to: operators@corp.example
+        from: alertmanager@corp.example
+        smarthost: mail.example:587
+        send_resolved: true
+        headers:
+          Subject: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'
+    pagerduty_configs:
+      - routing_key: replace-with-your-key
+        # Delete this line to reach PagerDuty itself.
+        url: http://receiver.example/pagerduty
+        severity: '{{ .CommonLabels.severity }}'
+        description: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'

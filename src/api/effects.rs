@@ -36,8 +36,10 @@ pub(crate) struct Comparison<'a> {
     /// The clusters that are new without a tier, or lose theirs.
     without_tier: Vec<String>,
     /// The regions that gain a cluster.
-    entered_regions: BTreeSet<&'a str>,
+    entered_regions: BTreeSet<String>,
     sum: EffectSum,
+    /// Identifies the plan, so that a confirmation fails if the plan has changed since it was shown.
+    /// It leaves out incidents, which come and go on their own.
     digest: Sha256,
 }
 
@@ -168,12 +170,30 @@ impl<'a> Comparison<'a> {
 
         let roles = ClusterRoles { id, before, after, old: old_with_roles, new, is_touched };
         let mut effects = roles.effects();
-        effects.extend(self.maintenance_effects(&ClusterChange { id, old, new, is_changed }));
+        let change = ClusterChange { id, old, new, is_changed };
+        effects.extend(self.maintenance_effects(&change));
         let incidents =
             if is_changed || !effects.is_empty() { self.incidents(id) } else { Vec::new() };
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(id, old, new));
         }
+        self.note_warnings(&change);
+        if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
+            effects.push(named(EffectKind::SimilarTier, new.tier()));
+        }
+
+        if is_changed || !effects.is_empty() {
+            self.digest_effects(id, &effects);
+        }
+        for effect in effects.into_iter().chain(incidents) {
+            self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
+        }
+    }
+
+    /// Collects what the warnings of the plan say about all clusters together.
+    fn note_warnings(&mut self, change: &ClusterChange<'_>) {
+        let ClusterChange { id, old, new, is_changed } = *change;
+        let after = self.after.state;
         if (is_changed || !self.changed_silences.is_empty())
             && old.is_some_and(|old| self.before.has_unplanned_outage(old))
             && after.evaluator().maintenance_end(new, after.time()).is_some()
@@ -184,20 +204,14 @@ impl<'a> Comparison<'a> {
             self.without_tier.push(id.to_owned());
         }
         if old.is_none_or(|old| old.region() != new.region()) {
-            self.entered_regions.insert(new.region());
+            self.entered_regions.insert(new.region().to_owned());
         }
-        if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
-            effects.push(named(EffectKind::SimilarTier, new.tier()));
-        }
+    }
 
-        if is_changed || !effects.is_empty() {
-            self.digest.update(format!("{id:?} {}:", effects.len()));
-            for effect in &effects {
-                self.digest.update(effect.encode_length_delimited_to_vec());
-            }
-        }
-        for effect in effects.into_iter().chain(incidents) {
-            self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
+    fn digest_effects(&mut self, id: &str, effects: &[Effect]) {
+        self.digest.update(format!("{id:?} {}:", effects.len()));
+        for effect in effects {
+            self.digest.update(effect.encode_length_delimited_to_vec());
         }
     }
 
@@ -286,12 +300,15 @@ impl<'a> Routes<'a> {
         };
 
         // The incidents of clusters have no other severities.
-        let (kind, severity) = match (change(Severity::Warning), change(Severity::Critical)) {
-            (Some(kind), Some(_)) => (kind, ""),
-            (Some(kind), None) => (kind, severity_name(Severity::Warning)),
-            (None, kind) => (kind?, severity_name(Severity::Critical)),
+        let (kind, only) = match (change(Severity::Warning), change(Severity::Critical)) {
+            (Some(kind), Some(_)) => (kind, None),
+            (Some(kind), None) => (kind, Some(Severity::Warning)),
+            (None, kind) => (kind?, Some(Severity::Critical)),
         };
-        Some(Effect { severity: severity.to_owned(), ..named(kind, self.name) })
+        Some(Effect {
+            severity: only.map_or("", severity_name).to_owned(),
+            ..named(kind, self.name)
+        })
     }
 }
 
@@ -311,9 +328,9 @@ impl Side<'_> {
     }
 
     fn coverage(&self, silence: &str, id: &str, cluster: &Cluster) -> Coverage {
-        let immediate = self.immediate_silences(cluster).find(|it| it.name == silence);
-        let by_attributes =
-            immediate.map_or(Coverage::None, |it| Coverage::RunningUntil(it.lasts_until()));
+        let immediate = self.immediate_silences(cluster).filter(|it| it.name == silence);
+        let ends = immediate.map(|it| Coverage::RunningUntil(it.lasts_until()));
+        let by_attributes = ends.max().unwrap_or(Coverage::None);
         let silence = self.state.monitoring().planned_silences().get(silence);
         let by_silence = match silence.filter(|silence| silence.selects(id, cluster)) {
             None => Coverage::None,

@@ -611,13 +611,13 @@ mod tests {
             license:  NONE
             clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 in maintenance
 
-            critical: 1 cluster is LOST: payroll (2h49m)
+            critical: 1 cluster is UNKNOWN: payroll (2h49m)
               try: muster incident describe 7
 
             warning: receiver pager fails (2h49m)
               try: muster incident describe 8
 
-            warning: 2 clusters are LOST: lab (2h49m), and 1 more
+            warning: 2 clusters are UNKNOWN: lab (2h49m), and 1 more
               try: muster incident list
 
             1 missing or lost cluster is not notified, such as during muting, maintenance or flapping

@@ -1,5 +1,6 @@
 //! Incidents as alerts of Alertmanager's API v2. The opening and each escalation are alerts of their
 //! own, which all stay active until the incident is resolved: getting worse never ends an alert.
+//! Alertmanager notifies only about an alert with new labels, so each relapse is a further alert too.
 //!
 //! At feature level 2, the state stores no incidents. They are then derived from the current problems
 //! and have the ID 0.
@@ -30,6 +31,9 @@ const VALIDITY: Duration = Duration::from_hours(4);
 /// 2.
 const SHORT_VALIDITY: Duration = Duration::from_mins(4);
 
+/// The most relapses of one start that get an alert. Each of them is a message in a chat.
+const RELAPSES_MAX: u32 = 20;
+
 /// Labels identify an alert, so nothing in them may change while it is active.
 type Labels = BTreeMap<String, String>;
 
@@ -52,13 +56,15 @@ pub fn of(
         update.is_start() && is_addressed
     });
 
-    let alert = |update: &IncidentUpdate| {
+    let alert = |(update, relapse): (&IncidentUpdate, u32)| {
         let event = &update.event;
         let mut labels = incident_labels(incident, event, origin);
         if update.has_page_label {
             labels.insert("page".to_owned(), update.page.clone());
         }
-        // Alertmanager notifies only about an alert with new labels.
+        if relapse > 0 {
+            labels.insert("relapse".to_owned(), relapse.to_string());
+        }
         if update.has_new_trouble && incident.is_about_cluster() {
             let trouble = failed_component(event).map_or("silence", Component::name);
             labels.insert("component".to_owned(), trouble.to_owned());
@@ -70,15 +76,19 @@ pub fn of(
             Some(end) => end.time.clamp(start, now),
             None => now + if gets_resolution { VALIDITY } else { SHORT_VALIDITY },
         };
+        // A relapse may have another cause.
+        let described = if update.relapses > 0 { incident.current_problem() } else { event };
         let alert = json!({
             "labels": labels,
-            "annotations": annotations(incident, event, origin, state.time().max(now)),
+            "annotations": annotations(incident, described, origin, state.time().max(now)),
             "startsAt": clock::rfc3339(start.as_micros()),
             "endsAt": clock::rfc3339(end.as_micros()),
         });
         links::add(alert, "generatorURL", origin.links.incident(incident))
     };
-    starts.map(alert).collect()
+    let with_relapses = starts
+        .flat_map(|update| (0..=update.relapses.min(RELAPSES_MAX)).map(move |it| (update, it)));
+    with_relapses.map(alert).collect()
 }
 
 /// The alert that `muster receiver test` sends.
@@ -154,4 +164,32 @@ fn annotations(
 
 fn non_empty(text: String) -> Option<String> {
     if text.is_empty() { None } else { Some(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_relapse_is_a_further_alert_of_the_same_page() {
+        let receiver =
+            ReceiverSet::of(&muster_log::ReceiverRecord { slot: 1, ..Default::default() });
+        let mut incident = crate::samples::incident(1, "a");
+        let start = &mut incident.updates[0];
+        start.addressed = receiver;
+        start.page = "p".to_owned();
+        start.has_page_label = true;
+        start.relapses = 2;
+
+        let alerts = of(
+            &incident,
+            receiver,
+            &State::default(),
+            &Origin::default(),
+            LogTime::from_seconds(900),
+        );
+        let relapses: Vec<_> = alerts.iter().map(|it| it["labels"]["relapse"].as_str()).collect();
+        assert_eq!(relapses, [None, Some("1"), Some("2")]);
+        assert!(alerts.iter().all(|it| it["labels"]["page"] == "p"));
+    }
 }

@@ -26,6 +26,7 @@ pub mod runbook;
 #[cfg(test)]
 mod samples;
 pub mod sender;
+mod sizes;
 mod slack;
 mod smtp;
 pub mod summary;

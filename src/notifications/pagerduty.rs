@@ -89,8 +89,8 @@ fn payload(notices: &[Notice], group_name: &str, origin: &Origin) -> Option<Valu
     lists.truncate(LISTS_MAX);
 
     Some(json!({
-        "summary": text::clip(&origin.headline(&summary), SUMMARY_BYTES_MAX),
-        "source": text::clip(source, SOURCE_BYTES_MAX),
+        "summary": crate::sizes::clip(&origin.headline(&summary), SUMMARY_BYTES_MAX),
+        "source": crate::sizes::clip(source, SOURCE_BYTES_MAX),
         "severity": severity_name(severity),
         "timestamp": clock::rfc3339(event.time.as_micros()),
         "group": group_name,

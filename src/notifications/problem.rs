@@ -239,10 +239,8 @@ impl ProblemDescription {
             Some(outage) if is_silent && outage.is_absence() => {
                 let duration = format_seconds(absence.as_secs());
                 let note = silent_sender_note(outage);
-                format!(
-                    "cluster {cluster} is {}: no heartbeat for {duration}{note}",
-                    outage.stage.name()
-                )
+                let is = if outage.is_intermittent { "is intermittently" } else { "is" };
+                format!("cluster {cluster} {is} unknown: no heartbeat for {duration}{note}")
             }
             Some(outage) if is_silent && outage.stage == OutageStage::Unobserved => {
                 event_sentence(&problem.clone().with_duration(absence))
@@ -252,12 +250,9 @@ impl ProblemDescription {
     }
 
     /// Describes an update of the incident as of its own time. An acknowledgement or an end names the
-    /// incident's title, unless the kind of its event says as much, as for a silent cluster.
+    /// incident's title.
     pub fn update_sentence(incident: &Incident, event: &Event) -> String {
-        if incident.is_about_cluster() && failed_component(incident.current_problem()).is_none() {
-            return event_sentence(event);
-        }
-        sentences::update_sentence(event, &Summary::of(incident).title)
+        sentences::update_sentence(event, &Summary::title_for_people(incident))
     }
 
     /// What to do about an incident, with the command that shows more.
@@ -279,7 +274,7 @@ pub(crate) fn failed_component(event: &Event) -> Option<Component> {
 /// People read about the liveness of a cluster. The titles in fields for programs name its state.
 pub fn title_for_people(title: &str) -> &str {
     match title {
-        "missing" | "lost" => "unknown",
+        "missing" | "lost" | "unobserved" => "unknown",
         other => other,
     }
 }

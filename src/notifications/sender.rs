@@ -29,7 +29,7 @@ use super::links::{ConsoleSettings, Links};
 use super::message::{Message, SendError};
 use super::origin::Origin;
 use super::smtp::{self, Recipients, SmtpClient};
-use super::text::{self, DETAILS_MAX, Text};
+use super::text::{DETAILS_MAX, Text};
 use super::{email, pagerduty, slack, teams, webhook_secret};
 
 /// Statuses of a receiver that cannot process any request at the moment.
@@ -458,7 +458,7 @@ fn describe(error: &HttpError) -> String {
 
 /// Makes the text of an error one line that is short enough for the replicated state.
 fn clip_error(error: SendError) -> SendError {
-    let clip = |text: &str| text::clip(text, limits::DELIVERY_ERROR_BYTES_MAX);
+    let clip = |text: &str| crate::sizes::clip(text, limits::DELIVERY_ERROR_BYTES_MAX);
     match error {
         SendError::Gone => SendError::Gone,
         SendError::Unavailable(text, wait) => SendError::Unavailable(clip(&text), wait),

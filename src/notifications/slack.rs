@@ -34,9 +34,10 @@ pub(super) fn reason(response: &str) -> Option<&'static str> {
 }
 
 fn blocks(Text { title, details, lists, links }: &Text) -> Value {
-    let details = details.iter().flat_map(|lines| text::join(lines, "\n", PARAGRAPH_BYTES_MAX));
+    let details =
+        details.iter().flat_map(|lines| crate::sizes::join(lines, "\n", PARAGRAPH_BYTES_MAX));
     // A message has at most 50 blocks, so short lists share one.
-    let sections = details.chain(text::join(lists, "\n", PARAGRAPH_BYTES_MAX));
+    let sections = details.chain(crate::sizes::join(lists, "\n", PARAGRAPH_BYTES_MAX));
     let mut blocks = vec![block("header", title)];
     blocks.extend(sections.map(|it| block("section", &it)));
     if !links.is_empty() {

@@ -5,7 +5,7 @@ use muster_replica::health::{Concern, RecordedProblem};
 use muster_state::events::{Certificate, Details, Event};
 use muster_state::incidents::Incident;
 
-use crate::problem::ProblemDescription;
+use crate::problem::{ProblemDescription, title_for_people};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -17,13 +17,23 @@ pub struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum About {
     Cluster(String),
-    /// The clusters of a region. An empty name stands for all.
     Region(String),
-    /// The name is that of a connector or a receiver, and empty for other concerns.
-    Part(Concern, String),
+    Fleet,
+    /// The directory of the connector with this ID.
+    Directory(String),
+    Part(Concern),
 }
 
 impl Summary {
+    /// As [`Summary::title`], which programs read too, but it calls a silent cluster unknown.
+    pub fn title_for_people(incident: &Incident) -> String {
+        if !incident.is_about_cluster() {
+            return Summary::of(incident).title;
+        }
+        let problem = ProblemDescription::of_event(incident.current_problem());
+        format!("{}: {}", incident.subject, title_for_people(problem.title))
+    }
+
     pub fn of(incident: &Incident) -> Summary {
         let event = incident.current_problem();
         if incident.is_about_cluster() {
@@ -34,7 +44,10 @@ impl Summary {
         if event.kind() == Kind::ReplicaProblem
             && let Some(problem) = RecordedProblem::of(incident)
         {
-            let about = About::Part(problem.kind.wording().concern, problem.object.to_owned());
+            let about = match problem.kind.wording().concern {
+                Concern::Directory => About::Directory(problem.object.to_owned()),
+                other => About::Part(other),
+            };
             return Summary { title: problem.title(), about };
         }
         match &event.details {
@@ -43,7 +56,7 @@ impl Summary {
             }
             Details::QuorumLost { reporter, is_cut_off: true } => Summary {
                 title: format!("Replica {reporter} is cut off, or the other replicas are down"),
-                about: About::Part(Concern::Replica, String::new()),
+                about: About::Part(Concern::Replica),
             },
             _ => Summary::of_event(event),
         }
@@ -68,25 +81,23 @@ impl Summary {
                 (format!("The certificate of the connector {id} {state}"), Concern::Connector)
             }
         };
-        Summary { title, about: About::Part(concern, String::new()) }
+        Summary { title, about: About::Part(concern) }
     }
 
     #[rustfmt::skip]
     fn of_event(event: &Event) -> Summary {
         use Concern::{Backups, Connector, License, Receiver, Replica};
         let subject = &event.subject;
-        let part = |concern| About::Part(concern, String::new());
-        let named = |concern| About::Part(concern, subject.clone());
-        let region = || About::Region(subject.clone());
+        let part = About::Part;
 
         let (title, about) = match event.kind() {
-            Kind::RegionDisrupted if subject.is_empty() => ("Most clusters without a region have problems".to_owned(), region()),
-            Kind::RegionDisrupted => (format!("Most clusters in region {subject} have problems"), region()),
-            Kind::FleetDisrupted => ("Most clusters have problems".to_owned(), About::Region(String::new())),
+            Kind::RegionDisrupted if subject.is_empty() => ("Most clusters without a region have problems".to_owned(), About::Fleet),
+            Kind::RegionDisrupted => (format!("Most clusters in region {subject} have problems"), About::Region(subject.clone())),
+            Kind::FleetDisrupted => ("Most clusters have problems".to_owned(), About::Fleet),
             Kind::RegionDisconnected => (format!("The replicas in region {subject} are unreachable"), part(Replica)),
             Kind::MemberUnreachable => (format!("Replica {subject} is unreachable"), part(Replica)),
             Kind::QuorumLost => ("Muster has lost the majority of its replicas".to_owned(), part(Replica)),
-            Kind::ConnectorFailing => (format!("Nobody can sign in through {subject}"), named(Connector)),
+            Kind::ConnectorFailing => (format!("Nobody can sign in through {subject}"), part(Connector)),
             Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),
             Kind::LicenseExpired => ("The license has expired".to_owned(), part(License)),
             Kind::ServerUnregistered => ("Muster refuses all users except administrators".to_owned(), part(License)),
@@ -94,7 +105,7 @@ impl Summary {
             Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
             Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
             Kind::RestoreQuarantined => ("A restore is waiting for confirmation".to_owned(), part(Backups)),
-            Kind::ReceiverFailing => (format!("The receiver {subject} misses notifications"), named(Receiver)),
+            Kind::ReceiverFailing => (format!("The receiver {subject} misses notifications"), part(Receiver)),
             // A newer release has recorded it.
             _ => ("Muster has a problem".to_owned(), part(Replica)),
         };
@@ -216,6 +227,6 @@ mod tests {
         let summary =
             Summary::of(&incident(IncidentKind::ReplicaProblem, problem.subject(None), event));
         assert_eq!(summary.title, "A mass removal in the directory ad: NAME waits for approval");
-        assert_eq!(summary.about, About::Part(Concern::Directory, "ad: NAME".to_owned()));
+        assert_eq!(summary.about, About::Directory("ad: NAME".to_owned()));
     }
 }

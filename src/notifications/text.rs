@@ -5,6 +5,7 @@
 //! in *lists*, which only name their subjects after a *heading* such as `[critical] unknown`.
 
 use std::cmp::Reverse;
+use std::fmt;
 
 use muster_base::runtime::clock;
 use muster_log::{FleetEventKind, IncidentChange, IncidentKind};
@@ -18,6 +19,7 @@ use super::links::Link;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::origin::Origin;
 use super::problem::ProblemDescription;
+use super::sizes::{clip, join, space_if_control};
 use super::summary::Summary;
 use crate::problem::title_for_people;
 
@@ -38,6 +40,19 @@ const LABELS_BYTES_MAX: usize = 800;
 const ADDRESS_BYTES_MAX: usize = 300;
 /// The characters that remain of a subject that is too long. The other 40 are for the incident ID.
 const SHORTENED_CHARS: usize = SUBJECT_CHARS_MAX - 40;
+
+/// What the notices of one list have in common, such as `[critical] unknown`.
+#[derive(PartialEq)]
+struct Heading {
+    tag: &'static str,
+    title: String,
+}
+
+impl fmt::Display for Heading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{}] {}", self.tag, self.title)
+    }
+}
 
 /// A message for people, before it has a format. No line has control characters.
 #[derive(Debug)]
@@ -123,19 +138,16 @@ pub(super) fn overview(notices: &[Notice]) -> String {
     let groups = names_by_heading(sorted);
 
     let parts = groups.iter().zip(1..).map(|((heading, names), number)| match names.as_slice() {
-        [] => heading.clone(),
-        [name] => format!("{heading}{}{name}", separator(heading)),
+        [] => heading.to_string(),
+        // A title such as `down: database` has a colon already.
+        [name] if heading.title.contains(':') => format!("{heading} in {name}"),
+        [name] => format!("{heading}: {name}"),
         [first, second, _, ..] if number < groups.len() => {
             format!("{heading} ({}): {first}, {second}, …", names.len())
         }
         _ => format!("{heading} ({}): {}", names.len(), names.join(", ")),
     });
     parts.collect::<Vec<_>>().join("; ")
-}
-
-/// What stands between a heading and its only subject. A title such as `down: database` has a colon already.
-fn separator(heading: &str) -> &'static str {
-    if heading.contains("] down: ") { " in " } else { ": " }
 }
 
 /// The details of one notice. With `now`, a cluster's silence is counted until then.
@@ -155,7 +167,8 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         Some(_) | None => String::new(),
     };
     let since = format_time(incident.opened());
-    let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
+    let is_stored = incident.id != 0;
+    let number = if is_stored { format!(" {}", incident.id) } else { String::new() };
     lines.push(format!("Incident{number} ({severity}) since {since}{last_worked}"));
     if incident.merged > 0 {
         lines.push(format!("Similar earlier incidents that were not sent: {}", incident.merged));
@@ -223,10 +236,10 @@ pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
 /// Headings such as `[critical] unknown` with their names, in the order of their first notices.
 fn names_by_heading<'a>(
     notices: impl IntoIterator<Item = &'a Notice>,
-) -> Vec<(String, Vec<String>)> {
-    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+) -> Vec<(Heading, Vec<String>)> {
+    let mut groups: Vec<(Heading, Vec<String>)> = Vec::new();
     for notice in notices {
-        let heading = format!("[{}] {}", tag(notice), problem_title(notice));
+        let heading = Heading { tag: tag(notice), title: problem_title(notice) };
         match groups.iter_mut().find(|(known, _)| *known == heading) {
             Some((_, names)) => names.extend(listed_name(notice)),
             None => groups.push((heading, Vec::from_iter(listed_name(notice)))),
@@ -240,7 +253,7 @@ pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
     let mut lines = Vec::new();
     for (heading, names) in names_by_heading(notices) {
         if names.is_empty() {
-            lines.push(heading);
+            lines.push(heading.to_string());
             continue;
         }
         let count = if names.len() > 1 { format!(" ({})", names.len()) } else { String::new() };
@@ -253,29 +266,9 @@ pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
     lines
 }
 
-/// Joins `items`, and starts a new text whenever the next item would exceed `bytes_max`.
-pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<String> {
-    let mut texts = Vec::<String>::new();
-    let mut used = 0;
-    for item in items {
-        let bytes = escaped_bytes(item);
-        used += separator.len() + bytes;
-        if let Some(last) = texts.last_mut()
-            && used <= bytes_max
-        {
-            last.push_str(separator);
-            last.push_str(item);
-        } else {
-            texts.push(item.clone());
-            used = bytes;
-        }
-    }
-    texts
-}
-
 /// The word in brackets: the severity of an opening or escalation, or else the change. An incident
 /// that ends without a recovery is not called `resolved`, but `deleted` or `muted`, for example.
-fn tag(notice: &Notice) -> &str {
+fn tag(notice: &Notice) -> &'static str {
     let event = notice.event();
     match (notice.change(), &event.details) {
         (IncidentChange::Acknowledged, _) => "acknowledged",
@@ -337,40 +330,6 @@ fn shorten(subject: &str) -> String {
         return shown;
     }
     muster_text::shorten::with_ellipsis(&shown, SHORTENED_CHARS + 1).into_owned()
-}
-
-/// One line of at most `bytes_max` after escaping.
-pub(super) fn clip(text: &str, bytes_max: usize) -> String {
-    let text: String = text.chars().map(space_if_control).collect();
-    if escaped_bytes(&text) <= bytes_max {
-        return text;
-    }
-    let mut used = '…'.len_utf8();
-    let fitting = text.chars().take_while(|it| {
-        used += char_bytes(*it);
-        used <= bytes_max
-    });
-    fitting.chain(['…']).collect()
-}
-
-/// Replaces a character that breaks a line or changes its direction with a space.
-fn space_if_control(char: char) -> char {
-    let is_layout = matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    if char.is_control() || is_layout { ' ' } else { char }
-}
-
-fn escaped_bytes(text: &str) -> usize {
-    text.chars().map(char_bytes).sum()
-}
-
-/// The most bytes that a character takes in any format. Slack needs entities such as `&amp;`, and
-/// JSON escapes quotes and backslashes. For Teams, a space follows `{`, to disable `{{DATE(…)}}`.
-fn char_bytes(char: char) -> usize {
-    match char {
-        '&' | '<' | '>' => "&amp;".len(),
-        '"' | '\\' | '{' => 2,
-        _ => char.len_utf8(),
-    }
 }
 
 fn format_time(time: LogTime) -> String {
@@ -504,7 +463,7 @@ mod tests {
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"
             Muster reminder, 7 not acknowledged: [critical] unknown (3): payroll, a b, X…
-            [critical] cluster payroll is LOST: no heartbeat for 2h00m
+            [critical] cluster payroll is unknown: no heartbeat for 2h00m
             Incident 1 (critical) since 1970-01-01T00:10:00Z, last worked 1970-01-01T00:01:00Z
             Labels: region=eu, tier=production, team=data
             Address: grpc://pachd.example:30650

@@ -181,6 +181,18 @@ pub enum Feature {
     // Level 11
     /// The quarantine has the time of the backup, and knows which unknown clusters have an agent.
     RestoreChecklist,
+    /// After any silence, incidents wait for the grace period and for fresh evidence.
+    GraceAfterSilences,
+    /// A silence does not replace one of another author that has the same name.
+    SilenceAuthors,
+    /// A disconnected region is a warning for as long as its clusters are heard.
+    ToleratedDisconnections,
+    /// An outage of Muster before or after the trouble of a cluster is no part of its outage.
+    ObservedOutages,
+    /// A good heartbeat must show that an unprotected cluster is not simply down.
+    ConfirmedConditions,
+    /// Incidents record their relapses, and whether their trouble is intermittent.
+    RecordedRelapses,
 }
 
 impl Feature {
@@ -248,7 +260,13 @@ impl Feature {
             | Self::ChangingDisruptions
             | Self::PageLabels
             | Self::MovingEnrollments => 10,
-            Self::RestoreChecklist => 11,
+            Self::RestoreChecklist
+            | Self::GraceAfterSilences
+            | Self::SilenceAuthors
+            | Self::ToleratedDisconnections
+            | Self::ObservedOutages
+            | Self::ConfirmedConditions
+            | Self::RecordedRelapses => 11,
         }
     }
 }

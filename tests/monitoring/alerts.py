@@ -79,7 +79,7 @@ class Monitoring:
             (FILES / "alertmanager.yml").read_text(),
             (r"group_wait: \w+", "group_wait: 1s"),
             (r"group_interval: \w+", "group_interval: 1s"),
-            (r"webhook_configs:\n.*", f"email_configs: [{json.dumps(email)}]"),
+            (r"slack_configs:(\n.*)*", f"email_configs: [{json.dumps(email)}]"),
             *route_changes,
         )
         (self.folder / "prometheus.yml").write_text(config)
@@ -264,7 +264,7 @@ def both_sources(group, monitoring, processes):
         f"Muster: [resolved] unknown: {CLUSTER}",
     ], monitoring.subjects()
     loss = monitoring.mail.inbox(OFFICE)[1].get_content()
-    for part in (f"cluster {CLUSTER} is LOST", "last worked", "tier=production", "Address: grpc://", "Next step:"):
+    for part in (f"cluster {CLUSTER} is unknown", "last worked", "tier=production", "Address: grpc://", "Next step:"):
         assert part in loss, loss
 
 

@@ -8,6 +8,7 @@ import datetime
 import http.server
 import json
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
@@ -32,11 +33,17 @@ def rule(name, severity="warning", **labels):
 class Webhook(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        self.server.pages.add(message["groupKey"])
-        self.server.messages.append(message)
-        self.server.alerts += message["alerts"]
+        if self.path == "/slack":
+            self.server.titles.append(message["attachments"][0]["title"])
+        elif self.path == "/pagerduty":
+            self.server.titles.append(message["payload"]["summary"])
+        else:
+            self.server.pages.add(message["groupKey"])
+            self.server.messages.append(message)
+            self.server.alerts += message["alerts"]
         self.send_response(200)
         self.end_headers()
+        self.wfile.write(b"ok")
 
     def log_message(self, *_):
         pass
@@ -49,11 +56,13 @@ class Alertmanager:
         self.webhook.alerts = []
         self.webhook.messages = []
         self.webhook.pages = set()
+        self.webhook.titles = []
         threading.Thread(target=self.webhook.serve_forever).start()
         stack.callback(self.webhook.shutdown)
         configuration = replaced(
             configuration,
             (r"(group_wait|group_interval): \w+", r"\1: 200ms"),
+            (r"email_configs:(\n {6}.*)*", 'webhook_configs: [{url: "http://receiver.example/alerts"}]'),
             (r"receiver\.example", f"127.0.0.1:{self.webhook.server_port}"),
         )
         (folder / "alertmanager.yml").write_text(configuration)
@@ -149,6 +158,25 @@ def one_outage_is_one_page_and_a_further_component_is_another(manager):
     assert len(manager.webhook.pages) == 2
 
 
+def titles_start_with_the_problem(manager):
+    summary = "most clusters of the fleet have problems"
+    disruption = alert("MusterFleetDisrupted", "critical", muster="a", page="01M")
+    member = own("MusterClusterMissing", "critical", cluster_id="lab", page="01M")
+    alerts = [
+        {"labels": member, "annotations": {"summary": "cluster lab is down"}},
+        {"labels": disruption, "annotations": {"summary": summary}},
+    ]
+    request(manager.url, alerts)
+    until("the titles for Slack and PagerDuty", lambda: manager.webhook.titles[-2:] == [summary] * 2)
+
+
+def a_relapse_notifies_the_same_page_again(manager):
+    outage = own("MusterClusterMissing", "critical", cluster_id="lab", page="01M")
+    manager.start(outage)
+    manager.start(outage | {"relapse": "1"})
+    assert len(manager.webhook.pages) == 1
+
+
 def the_optional_route_drops_only_duplicates(manager):
     assert manager.receivers(rule("MusterClustersLost", "critical", replaceable="lost")) == ["none"]
     assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="receiver")) == ["none"]
@@ -200,6 +228,10 @@ def main():
     run(lost_recovered_missing_again, configuration)
     run(rules_end_and_start_beside_other_alerts, configuration)
     run(one_outage_is_one_page_and_a_further_component_is_another, configuration)
+    run(titles_start_with_the_problem, configuration)
+    titles = re.findall(r"(?:title|Subject|description): (.*)", configuration)
+    assert len(titles) == 3 and len(set(titles)) == 1, titles
+    run(a_relapse_notifies_the_same_page_again, configuration)
     run(simulated_outages_page_as_at_pagerduty, configuration)
     run(the_optional_route_drops_only_duplicates, replaced(configuration, ONLY_MUSTER))
 

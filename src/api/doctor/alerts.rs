@@ -174,7 +174,7 @@ fn with_title(incident: &Incident, details: &str) -> String {
     if incident.is_about_cluster() {
         return details.to_owned();
     }
-    format!("{}: {details}", Summary::of(incident).title)
+    format!("{}: {details}", Summary::title_for_people(incident))
 }
 
 /// The kind of the finding that describes the same problem as the incident.

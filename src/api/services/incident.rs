@@ -274,21 +274,21 @@ fn page_and_command(about: &About) -> (String, String) {
         About::Cluster(id) => {
             (page("cluster", "id", id), format!("muster cluster describe {}", quote(id)))
         }
-        About::Region(region) if region.is_empty() => fixed("clusters", "cluster list"),
+        About::Fleet => fixed("clusters", "cluster list"),
         About::Region(region) => (
             page("clusters", "region", region),
             format!("muster cluster list --region={}", quote(region)),
         ),
-        About::Part(Concern::Directory, id) => (
+        About::Directory(id) => (
             page("users/directory", "connector", id),
             format!("muster directory describe {}", quote(id)),
         ),
-        About::Part(Concern::Replica, _) => fixed("replicas", "replica list"),
-        About::Part(Concern::Connector, _) => fixed("identity", "connector list"),
-        About::Part(Concern::Receiver, _) => fixed("notifications", "receiver list"),
-        About::Part(Concern::Backups, _) => fixed("backups", "backup list"),
-        About::Part(Concern::License, _) => fixed("license", "license describe"),
-        About::Part(Concern::PublicAddress, _) => fixed("checklist", "doctor"),
+        About::Part(Concern::Replica) => fixed("replicas", "replica list"),
+        About::Part(Concern::Connector | Concern::Directory) => fixed("identity", "connector list"),
+        About::Part(Concern::Receiver) => fixed("notifications", "receiver list"),
+        About::Part(Concern::Backups) => fixed("backups", "backup list"),
+        About::Part(Concern::License) => fixed("license", "license describe"),
+        About::Part(Concern::PublicAddress) => fixed("checklist", "doctor"),
     }
 }
 

@@ -80,12 +80,13 @@ fn failed_component(incident: &FleetIncident) -> Option<&str> {
     incident.problem.strip_prefix("down: ")
 }
 
-/// Such as `2 clusters are LOST`, in the words of `muster incident list`.
+/// Such as `2 clusters are UNKNOWN`, in the words of `muster incident list`.
 fn clusters_text(count: u64, state: &str) -> String {
     let (clusters, are, were) =
         if count == 1 { ("cluster", "is", "was") } else { ("clusters", "are", "were") };
     match state {
-        "Silent" => format!("{count} {clusters} {were} NEVER HEARD (state PENDING)"),
+        "Silent" => format!("{count} {clusters} {were} NEVER HEARD"),
+        "Missing" | "Lost" | "Unobserved" => format!("{count} {clusters} {are} UNKNOWN"),
         "Rejected" => format!("{count} {clusters} sent a WRONG SECRET"),
         _ => format!("{count} {clusters} {are} {}", state.to_uppercase()),
     }

@@ -65,6 +65,10 @@ impl Settings {
         self.name_flag.as_ref().or(self.name.as_ref()).or(only_cluster).map(String::as_str)
     }
 
+    pub(super) fn has_default_name(&self) -> bool {
+        self.name.is_none() && self.name_flag.is_none()
+    }
+
     /// With `--name`, the first positional argument is an ID as well.
     pub(super) fn ids(&self) -> Vec<String> {
         let first = self.name.iter().filter(|_| self.name_flag.is_some());

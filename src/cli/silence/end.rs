@@ -84,6 +84,13 @@ async fn end_by_name(
 ) -> Result<(), Failure> {
     let mut result = dry_run(server, &request).await?;
     let plan = plan_of(&result);
+    let caller = fetch(server, &request.name).await?.caller;
+    let authors: BTreeSet<_> = result.previous.iter().map(|it| it.author.as_str()).collect();
+    for author in authors.into_iter().filter(|it| !it.is_empty() && *it != caller) {
+        output::write_stderr_line(&format!(
+            "note: you have no such silence, so this concerns that of {author}"
+        ));
+    }
     if !options.dry_run {
         output::write_stderr(&effects::text(&plan.effects));
         result = send(server, request).await?;

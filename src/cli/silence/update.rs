@@ -32,8 +32,11 @@ impl Update {
         let now = listed.time.unwrap_or_default();
 
         // The stored silence determines what times and selectors mean.
-        let named: Vec<_> =
+        let mut named: Vec<_> =
             listed.silences.iter().map(from_message).filter(|it| it.shown_name() == name).collect();
+        if self.settings.has_default_name() {
+            named.retain(|it| it.may_belong_to(&listed.caller));
+        }
         let given = self.request(None, now);
         let meant = to_edit(&given).ok().and_then(|edit| edit.meant(&named, &listed.caller).ok());
         let Some(stored) =

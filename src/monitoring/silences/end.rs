@@ -8,7 +8,7 @@ use muster_state::fleet::silence::Silence;
 use muster_state::monitoring::silences::lookup::{Reference, find_meant};
 use muster_state::rejection::invalid;
 
-use super::{Sender, SilencePlan, part_for, require};
+use super::{Sender, SilencePlan, has_own, part_for, require};
 
 /// A request with a name, with clusters, or with both.
 #[derive(Debug)]
@@ -32,12 +32,11 @@ impl Ending {
             |id: &str| of_cluster(id).into_iter().filter(Silence::is_immediate).collect::<Vec<_>>();
         let mut plan = SilencePlan::default();
         if self.clusters.is_empty() {
-            let find =
-                |candidates: &[Silence], by| require(&self.name, candidates, by, sender.name);
             let meant = match &self.version {
-                Some(version) => find(named, Reference::Version(version))?,
-                None => find(named, Reference::End)
-                    .or_else(|_| find(&immediate(&self.name), Reference::ClusterAsName))?,
+                Some(version) => {
+                    require(&self.name, named, Reference::Version(version), sender.name)?
+                }
+                None => self.find_by_name(named, &immediate(&self.name), sender.name)?,
             };
             for silence in meant {
                 self.end_whole(&mut plan, silence, sender.now);
@@ -52,10 +51,12 @@ impl Ending {
                 }
             }
         } else {
+            let only_own = has_own(named, sender.name);
             let mut is_planned_meant = false;
             for id in &self.clusters {
                 let mut running = of_cluster(id);
                 running.retain(|it| it.shown_name() == self.name && it.end().is_some());
+                running.retain(|it| it.may_belong_to(sender.name) || !only_own);
                 match running.iter().find(|it| it.is_immediate()) {
                     Some(silence) => plan.end(silence.clone(), None),
                     None => is_planned_meant |= !running.is_empty(),
@@ -66,6 +67,22 @@ impl Ending {
             }
         }
         Ok(plan)
+    }
+
+    /// The name can also be the ID of a cluster, which has the silences `of_cluster`. The caller's own
+    /// silences come first, because that ID may be the default name of a colleague's silence.
+    fn find_by_name(
+        &self,
+        named: &[Silence],
+        of_cluster: &[Silence],
+        caller: &str,
+    ) -> Result<Vec<Silence>, Rejection> {
+        let by_id = require(&self.name, of_cluster, Reference::ClusterAsName, caller);
+        let Ok(by_name) = require(&self.name, named, Reference::End, caller) else { return by_id };
+        match by_id {
+            Ok(by_id) if has_own(&by_id, caller) && !has_own(&by_name, caller) => Ok(by_id),
+            _ => Ok(by_name),
+        }
     }
 
     fn end_whole(&self, plan: &mut SilencePlan, old: Silence, now: LogTime) {

@@ -92,6 +92,10 @@ fn require(
     }
 }
 
+fn has_own(silences: &[Silence], caller: &str) -> bool {
+    silences.iter().any(|it| it.may_belong_to(caller))
+}
+
 /// The entry for only some of its clusters; `None` if that leaves none.
 fn part_for(entry: &Silence, is_wanted: impl Fn(&String) -> bool) -> Option<Silence> {
     let ids: Vec<String> = entry.ids().iter().filter(|id| is_wanted(id)).cloned().collect();

@@ -8,7 +8,7 @@ use muster_state::fleet::silence::{Silence, Target, Times};
 use muster_state::monitoring::silences::lookup::Reference;
 use muster_state::rejection::invalid;
 
-use super::{Change, Length, Sender, SilencePlan, part_for, require};
+use super::{Change, Length, Sender, SilencePlan, has_own, part_for, require};
 
 pub const RECURRING_NAME: &str = "a recurring maintenance already has this name; use another name, or delete that maintenance first";
 
@@ -49,7 +49,7 @@ impl Edit {
         } else if self.needs_planning() {
             let ids = entries.iter().flat_map(|it| it.ids().to_vec()).collect();
             let new = self.with_target(self.apply_to(&longest.for_clusters(ids), sender.now)?)?;
-            plan = store(new, entries, sender.now);
+            plan = store(self.beside_colleague(new, named, sender.name), entries, sender.now);
         } else {
             plan = self.update_immediate(&entries, longest, sender.now)?;
         }
@@ -89,7 +89,7 @@ impl Edit {
 
     fn create(&self, named: &[Silence], sender: Sender<'_>) -> Result<SilencePlan, Rejection> {
         let now = sender.now;
-        let replaced = self.replaced_entries(named);
+        let replaced = self.replaced_entries(named, sender.name);
         let mut end = now;
         if matches!(self.length, Length::LongerBy(_)) && self.start.is_none() && self.cron.is_none()
         {
@@ -112,13 +112,33 @@ impl Edit {
             }
             new = super::kept_occurrence(old, new, now);
         }
-        Ok(store(new, replaced, now))
+        Ok(store(self.beside_colleague(new, named, sender.name), replaced, now))
+    }
+
+    /// Whether the caller means a colleague's silence: they have chosen its name, and have none of
+    /// that name themselves. The ID of the only cluster is a default, and no choice.
+    fn names_colleagues(&self, named: &[Silence], caller: &str) -> bool {
+        let is_default_name = self.chosen_ids().into_iter().eq([&self.name]);
+        !is_default_name && !has_own(named, caller)
+    }
+
+    /// Only one planned silence can have a name. If a colleague's has it and is not meant, the `new`
+    /// one gets the name of its author as a suffix.
+    fn beside_colleague(&self, new: Silence, named: &[Silence], caller: &str) -> Silence {
+        let is_taken = named.iter().any(|it| !it.is_immediate() && !it.may_belong_to(caller));
+        if new.is_immediate() || !is_taken || self.names_colleagues(named, caller) {
+            return new;
+        }
+        let author = caller.split_once(':').map_or(caller, |(_, name)| name);
+        Silence { name: format!("{}-{author}", new.name), ..new }
     }
 
     /// An immediate silence replaces only what its own clusters store, so that a script can start
     /// it for one cluster after the other.
-    fn replaced_entries(&self, named: &[Silence]) -> Vec<Silence> {
+    fn replaced_entries(&self, named: &[Silence], caller: &str) -> Vec<Silence> {
+        let takes_over = self.needs_planning() && self.names_colleagues(named, caller);
         let same_name = named.iter().filter(|it| it.name == self.name);
+        let same_name = same_name.filter(|it| it.may_belong_to(caller) || takes_over);
         if self.needs_planning() {
             return same_name.cloned().collect();
         }

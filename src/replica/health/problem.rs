@@ -32,6 +32,26 @@ pub struct RecordedProblem<'a> {
     pub object: &'a str,
 }
 
+/// What an incident is about. It is stored as a text, such as `eu-1: connector okta`.
+struct Subject<'a> {
+    /// `None` for the whole group.
+    replica: Option<&'a str>,
+    topic: &'a str,
+}
+
+impl Subject<'_> {
+    fn parse(text: &str) -> Option<Subject<'_>> {
+        let (replica, topic) = text.split_once(": ")?;
+        Some(Subject { replica: (replica != ALL_REPLICAS).then_some(replica), topic })
+    }
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.replica.unwrap_or(ALL_REPLICAS), self.topic)
+    }
+}
+
 impl RecordedProblem<'_> {
     /// The inverse of [`HealthProblem::subject`]. `None` for other incidents, and for the problems of a
     /// newer release.
@@ -40,13 +60,9 @@ impl RecordedProblem<'_> {
             return None;
         }
         let kind = ProblemKind::with_label(incident.problem().details.problem_label()?)?;
-        let (replica, rest) = incident.subject.split_once(": ")?;
-        let object = rest.strip_prefix(kind.topic())?.trim_start();
-        Some(RecordedProblem {
-            kind,
-            replica: (replica != ALL_REPLICAS).then_some(replica),
-            object,
-        })
+        let Subject { replica, topic } = Subject::parse(&incident.subject)?;
+        let object = topic.strip_prefix(kind.topic())?.trim_start();
+        Some(RecordedProblem { kind, replica, object })
     }
 
     pub fn title(&self) -> String {
@@ -85,12 +101,12 @@ impl HealthProblem {
     /// The subject of its incident: for the replica with this name, or for the whole group.
     pub fn subject(&self, replica: Option<&str>) -> String {
         let topic = format!("{} {}", self.kind.topic(), self.object);
-        format!("{}: {}", replica.unwrap_or(ALL_REPLICAS), topic.trim_end())
+        Subject { replica, topic: topic.trim_end() }.to_string()
     }
 
     /// Whether the incident with this subject is about the replica, alone or with all others.
     pub(super) fn concerns(subject: &str, replica: &str) -> bool {
-        subject.split_once(": ").is_some_and(|(name, _)| name == replica || name == ALL_REPLICAS)
+        Subject::parse(subject).is_some_and(|it| it.replica.is_none_or(|name| name == replica))
     }
 }
 

@@ -107,7 +107,8 @@ impl AccountHandler<'_> {
         }
     }
 
-    /// To a cluster, a person has one list of groups, whichever connector has given it.
+    /// Takes the groups from all linked accounts. A cluster has one list of groups for a person, so
+    /// an account at another connector would otherwise give them back.
     fn take_groups_of_person(&mut self, account: Account, groups: &[String]) {
         if !self.entry.has(Feature::DirectoryCoverage) {
             return self.take_groups_at_level_5(account, groups);
@@ -130,7 +131,8 @@ impl AccountHandler<'_> {
             return;
         }
 
-        // The new time of the claims comes from no login, so it must not outdate what is still pending.
+        // A removal that waits for approval is dropped when the account gets newer claims, as from a
+        // login. The claims below come from no login, so any such removal must be kept.
         self.keep_lost_groups(key, LogTime::NEVER);
         // If the group returns, the next login must ask the identity provider for it.
         self.people_handler().expire_sessions_of(&account);
@@ -140,7 +142,8 @@ impl AccountHandler<'_> {
         account.set_claimed(self.entry.time);
         self.identity.sign_ins.accounts.set(account);
 
-        // The clusters lose the groups too, and must gain none through this change.
+        // Agents usually replace a user's groups, which could add one that a cluster has lacked.
+        // These updates are marked, so that the agents only remove groups.
         let revision_before = self.management.revision();
         self.people_handler().derive_groups(key, &groups.iter().cloned().collect());
         self.people_handler().mark_as_removals(revision_before);

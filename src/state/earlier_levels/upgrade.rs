@@ -45,6 +45,9 @@ impl State {
         if gains(Feature::Timelines) {
             self.monitor().add_alarms_to_open_incidents(after.time);
         }
+        if gains(Feature::GraceAfterSilences) {
+            self.monitor().continue_grace_of_level_10();
+        }
     }
 
     /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still

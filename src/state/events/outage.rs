@@ -17,6 +17,8 @@ pub struct Outage {
     pub problem: Option<String>,
     /// The failure that the agent has reported shortly before it fell silent.
     pub last_problem: Option<String>,
+    /// The cluster has also worked in between, and its troubles have added up.
+    pub is_intermittent: bool,
     pub cause: DowntimeCause,
     /// The number of missing heartbeats. Feature level 2 does not count them.
     pub missed: u64,

@@ -139,6 +139,7 @@ fn load_outage(stage: OutageStage, record: &FleetEvent) -> Outage {
         previous: status_named(&record.previous),
         problem: non_empty(&record.reason),
         last_problem: non_empty(&record.last_problem),
+        is_intermittent: record.is_intermittent,
         cause: record.cause(),
         missed: record.missed,
         absence: record.absence(),
@@ -202,6 +203,7 @@ fn outage_record(outage: &Outage) -> FleetEvent {
     let previous = outage.previous.map_or("", Status::name);
     let record = FleetEvent {
         last_problem: or_empty(&outage.last_problem).to_owned(),
+        is_intermittent: outage.is_intermittent,
         cause: outage.cause.into(),
         missed: outage.missed,
         unreachable: outage.unreachable_replicas.join(REPLICA_SEPARATOR),

@@ -108,7 +108,11 @@ impl Silence {
         self.name.is_empty() && !self.is_maintenance
     }
 
-    /// Whether a cluster can have only one of the two.
+    /// Silences from before an upgrade can lack their author.
+    pub fn may_belong_to(&self, principal: &str) -> bool {
+        self.author == principal || self.author.is_empty()
+    }
+
     pub fn has_name_of(&self, other: &Silence) -> bool {
         self.name == other.name && self.is_muted_attribute() == other.is_muted_attribute()
     }

@@ -59,6 +59,8 @@ pub struct IncidentUpdate {
     pub has_new_trouble: bool,
     /// Alerts of earlier feature levels keep their labels at Alertmanager, or they would never end.
     pub has_page_label: bool,
+    /// How often the problem of this start has returned after a recovery.
+    pub relapses: u32,
 }
 
 /// How far an update has got at one receiver.

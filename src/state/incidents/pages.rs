@@ -17,6 +17,7 @@ use super::progress::{progress_mut, queue_update};
 use super::{Incidents, ReceiverSet};
 use crate::LogTime;
 use crate::events::{Event, event_id};
+use crate::level::{AppliedEntry, Feature};
 use crate::time::DurationExt as _;
 
 /// How many incidents of a burst get their own page.
@@ -70,11 +71,14 @@ impl Incidents {
     /// Sends `pagers` the last start of each relapsed incident again, because somebody may have resolved
     /// its page there. An open page absorbs the repetition. An acknowledgement is not repeated, as it
     /// would silence a new page.
-    pub(crate) fn repeat_relapsed_pages(&mut self, pagers: ReceiverSet) {
+    pub(crate) fn repeat_relapsed_pages(&mut self, pagers: ReceiverSet, entry: AppliedEntry) {
         for id in std::mem::take(&mut self.relapsed) {
             self.change(id, |incident| {
                 if let Some(start) = incident.updates.iter_mut().rfind(|it| it.is_start()) {
                     queue_update(start, start.addressed.intersection(pagers));
+                    if entry.has(Feature::RecordedRelapses) {
+                        start.relapses = start.relapses.saturating_add(1);
+                    }
                 }
             });
         }

@@ -65,6 +65,7 @@ impl IncidentUpdate {
             progress: record.progress.into_iter().map(progress).collect(),
             has_new_trouble: record.has_new_trouble,
             has_page_label: record.has_page_label,
+            relapses: record.relapses,
         }
     }
 
@@ -84,6 +85,7 @@ impl IncidentUpdate {
             progress: self.progress.into_iter().map(progress).collect(),
             has_new_trouble: self.has_new_trouble,
             has_page_label: self.has_page_label,
+            relapses: self.relapses,
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Sentences about events and states, for people.
+//! Sentences about events and states, for people. They call a cluster up, down or unknown. States
+//! such as LOST appear only in fields for programs.
 
-use muster_log::{Downtime, DowntimeCause, FleetEventKind as Kind};
+use muster_log::{Downtime, DowntimeCause, FleetEventKind as Kind, Severity};
 use muster_types::component::Component;
 
 use super::Evaluator;
@@ -12,23 +13,24 @@ use crate::texts::format_seconds;
 use crate::time::LogTime;
 pub use muster_types::component::LOCKED_OUT;
 
-/// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
+/// Describes an event, such as `cluster pach-1 is unknown: three heartbeats are missing`.
 pub fn event_sentence(event: &Event) -> String {
     let subject = &event.subject;
     let cluster = format!("cluster {subject}");
     let duration = format_seconds(event.duration.as_secs());
 
     match &event.details {
-        Details::Plain(kind) => plain_sentence(*kind, &cluster, subject, &duration),
+        Details::Plain(Kind::RegionDisconnected) if event.severity == Severity::Warning => format!(
+            "no replica in region {subject} responds to the leader; this pages if its clusters stay unheard"
+        ),
+        Details::Plain(kind) | Details::Member { kind, .. } => {
+            plain_sentence(*kind, &cluster, subject, &duration)
+        }
         Details::Other(record) => plain_sentence(record.kind(), &cluster, subject, &duration),
         Details::Counted { kind, clusters } => counted_sentence(*kind, *clusters, &event.region),
         Details::Outage(outage) => outage_sentence(outage, &cluster, "is", &duration),
-        Details::Recovered { from, to } if event.duration.is_zero() => {
-            format!("{cluster} sent a heartbeat: {}, was {}", to.name(), from.name())
-        }
-        Details::Recovered { from, to } => {
-            format!("{cluster} is back after {duration}: {}, was {}", to.name(), from.name())
-        }
+        Details::Recovered { .. } if event.duration.is_zero() => format!("{cluster} is up again"),
+        Details::Recovered { .. } => format!("{cluster} is back after {duration}: it is up again"),
         Details::VersionChanged { from, .. } if from.is_empty() => {
             format!("{cluster} changed version")
         }
@@ -80,7 +82,6 @@ pub fn event_sentence(event: &Event) -> String {
         Details::Quarantined { witness: None } => {
             "the group was restored: muster restore status lists what is left to do".to_owned()
         }
-        Details::Member { kind, .. } => plain_sentence(*kind, &cluster, subject, &duration),
         Details::BackupSucceeded { name } => format!("replica {subject} wrote the backup {name}"),
         Details::BackupFailed { cause } => {
             let cause = cause.as_deref().unwrap_or("see its log");
@@ -105,6 +106,9 @@ pub fn event_sentence(event: &Event) -> String {
              have stopped"
         ),
         Details::Acknowledged { problem, .. } | Details::Resolved { problem, .. } => {
+            if OutageStage::of_kind(*problem).is_some() {
+                return update_sentence(event, &cluster);
+            }
             update_sentence(event, format!("{} {subject}", kind_name(*problem)).trim_end())
         }
     }
@@ -201,19 +205,16 @@ fn counted_sentence(kind: Kind, count: u64, region: &str) -> String {
 }
 
 fn outage_sentence(outage: &Outage, clusters: &str, is: &str, duration: &str) -> String {
-    let stage = outage.stage.name();
+    let is = if outage.is_intermittent { &format!("{is} intermittently") } else { is };
     let least_missed = match (outage.stage, &outage.problem) {
         (OutageStage::NeverHeard, _) => {
             return format!("{clusters} sent no heartbeat since the registration");
         }
         (OutageStage::Unobserved, _) => {
             return format!(
-                "{clusters} is unobserved: no heartbeat for {duration}, in which it may not have \
+                "{clusters} {is} unknown: no heartbeat for {duration}, in which it may not have \
                  reached Muster"
             );
-        }
-        (OutageStage::Late, Some(problem)) => {
-            return format!("{clusters} {is} {stage}: {}", problem_sentence(problem));
         }
         (_, Some(problem)) => {
             let title = Component::of_problem(problem).map_or("down", Component::title);
@@ -225,8 +226,12 @@ fn outage_sentence(outage: &Outage, clusters: &str, is: &str, duration: &str) ->
         (OutageStage::Lost, None) => 3,
     };
 
-    let missing = missing(outage.missed.max(least_missed));
-    let sentence = format!("{clusters} {is} {stage}: {missing}{}", silent_sender_note(outage));
+    let reason = if outage.is_intermittent {
+        "it keeps falling silent, and these times have added up".to_owned()
+    } else {
+        missing(outage.missed.max(least_missed))
+    };
+    let sentence = format!("{clusters} {is} unknown: {reason}{}", silent_sender_note(outage));
     if outage.unreachable_replicas.is_empty() {
         return sentence;
     }

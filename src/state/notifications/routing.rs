@@ -157,10 +157,16 @@ impl DeliveryHandler<'_> {
         let routes =
             self.receivers.iter().filter_map(|it| Some((ReceiverSet::of(it), Route::of(it)?)));
         let routes: Vec<_> = routes.collect();
-        let pager_routes =
-            routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
-        let pagers = pager_routes.map(|(receiver, _)| *receiver).collect();
-        self.incidents.repeat_relapsed_pages(pagers);
+        let of_kind = |kind| -> ReceiverSet {
+            let routes = routes.iter().filter(|(_, route)| route.settings.kind() == kind);
+            routes.map(|(receiver, _)| *receiver).collect()
+        };
+        let pagers = of_kind(ReceiverKind::Pagerduty);
+        let mut told_of_relapses = pagers;
+        if self.entry.has(Feature::RecordedRelapses) {
+            told_of_relapses = pagers.with(of_kind(ReceiverKind::Alertmanager));
+        }
+        self.incidents.repeat_relapsed_pages(told_of_relapses, self.entry);
 
         while let Some(id) = next {
             let receivers = self.matching_receivers(id, &routes);

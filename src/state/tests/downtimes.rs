@@ -15,7 +15,7 @@ fn run(script: &str, end: u64) -> ScriptReplica {
 }
 
 fn openings(script: &str) -> Vec<u64> {
-    run(script, 300).state.incidents().iter().map(|it| it.opened().as_micros() / MINUTE).collect()
+    run(script, 320).state.incidents().iter().map(|it| it.opened().as_micros() / MINUTE).collect()
 }
 
 fn downtimes(replica: &ScriptReplica) -> Vec<(u64, bool)> {
@@ -25,12 +25,12 @@ fn downtimes(replica: &ScriptReplica) -> Vec<(u64, bool)> {
 }
 
 #[test]
-fn a_cluster_that_was_healthy_has_until_its_next_heartbeat_after_a_maintenance() {
+fn a_cluster_has_until_its_next_heartbeat_after_a_maintenance() {
     for maintenance in MAINTENANCE {
         assert!(openings(&format!("2 {maintenance}\n241 heartbeat a/s")).is_empty());
         assert_eq!(openings(&format!("2 {maintenance}")), [256]);
-        assert_eq!(openings(&format!("100 {maintenance}")), [210], "it was LATE before");
-        assert_eq!(openings(&format!("2 {maintenance}\n220 maintenance next end=16200")), [270]);
+        assert_eq!(openings(&format!("100 {maintenance}")), [256], "it was LATE before");
+        assert_eq!(openings(&format!("2 {maintenance}\n220 maintenance next end=16200")), [316]);
     }
     assert_eq!(openings("2 attributes a maintenance=99000\n210 attributes a maintenance=0"), [256]);
 }

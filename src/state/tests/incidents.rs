@@ -73,9 +73,9 @@ fn a_receiver_that_joins_at_the_escalation_gets_the_end() {
 
 #[test]
 fn muting_resolves_an_incident_and_its_end_opens_a_new_one() {
-    let replica = monitored(&format!("{PAYROLL}140 attributes a muted=yes until=15000"), 251);
+    let replica = monitored(&format!("{PAYROLL}140 attributes a muted=yes until=15000"), 317);
     let expected =
-        ["a Warning: 136 ClusterMissing, 140 IncidentResolved", "a Critical: 250 ClusterLost"];
+        ["a Warning: 136 ClusterMissing, 140 IncidentResolved", "a Critical: 316 ClusterLost"];
     assert_eq!(timelines(&replica), expected);
     let mut events = replica.state.events().of_cluster("a");
     assert!(
@@ -209,28 +209,32 @@ fn maintenance_events(replica: &ScriptReplica) -> Vec<String> {
         .collect()
 }
 
+/// Whether a maintenance runs. A silent cluster has further time to report back after that.
 fn is_in_maintenance(replica: &ScriptReplica, id: &str) -> bool {
-    let (fleet, now) = (replica.state.fleet(), LogTime::from_micros(replica.now * 1_000_000));
-    replica.state.evaluator().maintenance_end(fleet.get(id).unwrap(), now).is_some()
+    let now = LogTime::from_micros(replica.now * 1_000_000);
+    let cluster = replica.state.fleet().get(id).unwrap();
+    let mut silences = replica.state.monitoring().planned_silences().iter();
+    let is_covered = silences.any(|it| it.silence.is_running(now) && it.selects(id, cluster));
+    is_covered && replica.state.evaluator().maintenance_end(cluster, now).is_some()
 }
 
 /// From minute 120 to 180, then every two hours.
 const RECURRING: &str = "schedule=0_*/2_*_*_* for=3600 start=7200 end=10800";
 
 #[test]
-fn a_later_maintenance_has_no_effect_before_its_start_and_pages_at_its_end() {
+fn a_later_maintenance_has_no_effect_before_its_start_and_pages_with_the_next_missing_heartbeat() {
     for ids in ["", "a"] {
         let script = format!("{PAYROLL}2 maintenance m {ids} start=9000 end=15000");
         assert!(!is_in_maintenance(&monitored(&script, 149), "a"));
-        let replica = monitored(&script, 251);
+        let replica = monitored(&script, 317);
         let incidents =
-            ["a Warning: 136 ClusterMissing, 150 IncidentResolved", "a Critical: 250 ClusterLost"];
+            ["a Warning: 136 ClusterMissing, 150 IncidentResolved", "a Critical: 316 ClusterLost"];
         assert_eq!(timelines(&replica), incidents);
         let of = if ids.is_empty() { "all clusters" } else { ids };
         let events = [
             format!("150 maintenance m of {of} started for 1h40m"),
-            "250 cluster a had a problem at the end of the maintenance".to_owned(),
             format!("250 maintenance m of {of} ended"),
+            "316 cluster a had a problem at the end of the maintenance".to_owned(),
         ];
         assert_eq!(maintenance_events(&replica), events);
         assert!(replica.state.monitoring().planned_silences().get("m").is_none());
@@ -238,12 +242,12 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_at_its_end() {
 }
 
 #[test]
-fn only_the_downtime_within_an_occurrence_is_planned() {
+fn downtime_is_planned_from_an_occurrence_until_the_next_heartbeat_is_missing() {
     for ids in ["", "a"] {
-        let replica = monitored(&format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 181);
+        let replica = monitored(&format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 197);
         let downtimes = replica.state.fleet().get("a").unwrap().health.timeline();
         let periods = downtimes.periods.iter().map(|it| (it.start_us / 60_000_000, it.is_planned));
-        assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (180, false)]);
+        assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (196, false)]);
     }
 }
 
@@ -275,10 +279,7 @@ fn occurrences_start_and_end_while_the_group_is_down() {
     let (is_silenced, events) = after_outage(125, 630);
     assert!(is_silenced && events[1].ends_with("ended") && events[2] == late, "{events:#?}");
     let (is_silenced, events) = after_outage(125, 200);
-    assert!(
-        !is_silenced && events[1].ends_with("ended") && events[2].contains("a problem"),
-        "{events:#?}"
-    );
+    assert!(!is_silenced && events[1].ends_with("ended"), "{events:#?}");
 }
 
 #[test]

@@ -394,12 +394,13 @@ fn ends(replica: &ScriptReplica) -> Vec<String> {
 #[test]
 fn only_repetitions_are_merged_while_a_receiver_fails() {
     let mut changes = "201 attributes a tier=test\n202 attributes a muted=yes".to_owned();
-    for minute in (203..243).step_by(2) {
+    // After each mute, the incident waits until the next hourly heartbeat is missing.
+    for minute in (203..2603).step_by(120) {
         write!(changes, "\n{minute} attributes a muted=no tier=production").unwrap();
-        write!(changes, "\n{} attributes a muted=yes", minute + 1).unwrap();
+        write!(changes, "\n{} attributes a muted=yes", minute + 100).unwrap();
     }
     let kept = |receivers: &str| {
-        let state = monitored(&format!("{LOST}{receivers}\n{changes}"), 243).state;
+        let state = monitored(&format!("{LOST}{receivers}\n{changes}"), 2603).state;
         state.incidents().iter().map(|it| (it.id, it.merged)).collect::<Vec<_>>()
     };
     // The first one may be on its way, and the second one is the only warning.
@@ -442,8 +443,8 @@ fn an_acknowledgement_outlasts_a_maintenance_unless_the_cluster_was_heard() {
         assert_eq!(open.id, 2);
         open.acknowledgement().map(|it| it.details.note().unwrap_or_default().to_owned())
     };
-    assert_eq!(note("", 501).as_deref(), Some("mine"));
-    assert_eq!(note("\n220 heartbeat a/s every=3600", 540), None);
+    assert_eq!(note("", 560).as_deref(), Some("mine"));
+    assert_eq!(note("\n220 heartbeat a/s every=3600", 560), None);
 }
 
 #[test]
@@ -452,10 +453,7 @@ fn an_end_without_a_recovery_has_its_cause() {
         "{LOST}200 attributes a muted=yes until=15600 reason=moving\n\
          270 attributes a maintenance=18000\n310 attributes a tier=test"
     );
-    expect![[r#"
-        incident 1 (ClusterLost a) ends without a recovery after 3h19m: the cluster was muted for 1h00m: moving
-        incident 2 (ClusterLost a) ends without a recovery after 4h29m: the cluster is in maintenance for 30m00s
-        incident 3 (ClusterLost a) ends without a recovery after 5h09m: a less severe incident replaces it"#]]
+    expect!["incident 1 (cluster a) ends without a recovery after 3h19m: the cluster was muted for 1h00m: moving"]
     .assert_eq(&ends(&monitored(&script, 311)).join("\n"));
 }
 

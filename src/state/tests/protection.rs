@@ -109,7 +109,27 @@ fn a_maintenance_delays_the_incident_but_confirms_nothing() {
     world.seen().is_auth_off = true;
     assert_eq!(world.pass(500, RUNNING), "");
     assert!(!world.enforces_locks());
+    assert_eq!(world.pass(60, RUNNING), "", "the grace period follows the maintenance");
     assert_eq!(world.pass(60, RUNNING), "auth open");
+}
+
+#[test]
+fn a_long_interval_does_not_turn_an_outage_into_an_unprotected_cluster() {
+    const HEARTBEAT: &str = "heartbeat c1/a every=600";
+    let with_long_interval = || {
+        let mut world = World::managed(level::NEWEST);
+        world.run_line(HEARTBEAT);
+        world
+    };
+
+    let mut world = with_long_interval();
+    assert_eq!(world.pass(590, &[]), "", "the agent is silent");
+    assert_eq!(world.pass(10, &[HEARTBEAT]), "agent open", "it runs, but does not report");
+
+    let mut world = with_long_interval();
+    "connection refused".clone_into(&mut world.seen().pachd_problem);
+    assert_eq!(world.pass(590, &[SYNC]), "");
+    assert_eq!(world.pass(10, &[SYNC, "heartbeat c1/a every=600 problem=down"]), "");
 }
 
 #[test]

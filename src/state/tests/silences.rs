@@ -38,11 +38,24 @@ fn a_cluster_is_silenced_until_its_last_silence_ends() {
     };
     for long in forms("long", 160 * 60) {
         for short in forms("short", 140 * 60) {
-            let replica = run_at(level::NEWEST, &format!("100 {long}\n101 {short}"), 162);
-            assert_eq!(openings(&replica), [160], "{long}, {short}");
+            let replica = run_at(level::NEWEST, &format!("100 {long}\n101 {short}"), 197);
+            // The first heartbeat after the end at minute 160 is missing by then.
+            assert_eq!(openings(&replica), [196], "{long}, {short}");
             assert_eq!(replica.state.fleet().get("a").unwrap().attributes, None);
         }
     }
+}
+
+#[test]
+fn each_author_has_an_own_silence_of_a_name() {
+    let of_two = |level| {
+        let mut replica = run_at(level, "2 silence m a end=9000 author=ann", 2);
+        replica.run_line("silence m a end=600 author=bob");
+        replica.run_line("silence m a end=700 author=bob");
+        ends(&replica.state).into_iter().map(|(_, end)| end).collect::<Vec<_>>()
+    };
+    assert_eq!(of_two(level::NEWEST), [9000, 700]);
+    assert_eq!(of_two(10), [700]);
 }
 
 #[test]

@@ -115,7 +115,7 @@ impl IncidentDemo<'_> {
     async fn show(&mut self, fleet: &SimulatedClusters) -> Result<(), Failure> {
         let cluster = fleet.first_id().unwrap_or_default();
         self.set_attributes(&cluster).await?;
-        let lost = format!("{cluster} to become LOST");
+        let lost = format!("the page about {cluster}");
         wait_for(&lost, self.stop_until_lost(fleet, &cluster)).await?;
         self.show_condition(&cluster).await?;
         let apis = &self.clients.incidents;

@@ -1,8 +1,7 @@
 //! The API's texts are also read by programs. Pages show their constants and durations in plain words.
 
-use muster_state::events::{OutageStage, all_kinds, kind_name};
+use muster_state::events::{all_kinds, kind_name};
 use muster_text::go_duration;
-use muster_views::fleet::{STATES, state_name};
 
 use super::text::{count, sentence};
 
@@ -30,7 +29,7 @@ pub(super) fn plain(text: &str, subject: &str) -> String {
     let words = text.split(' ').map(|part| {
         let word = part.trim_matches(['(', ')', ',', ':', ';']);
         match replacement(word) {
-            Some(new) if !subject.contains(word) => part.replace(word, &new),
+            Some(new) if !subject.split(' ').any(|own| own == word) => part.replace(word, &new),
             _ => part.to_owned(),
         }
     });
@@ -39,17 +38,24 @@ pub(super) fn plain(text: &str, subject: &str) -> String {
 
 fn replacement(word: &str) -> Option<String> {
     match word {
-        "muted" => return Some("silenced".to_owned()),
-        "unmuted" => return Some("no longer silenced".to_owned()),
-        _ => {}
+        "muted" => Some("silenced".to_owned()),
+        "unmuted" => Some("no longer silenced".to_owned()),
+        _ => constant_in_words(word).or_else(|| duration_in_words(word)),
     }
-    if word.starts_with(char::is_uppercase) {
-        let is_state = word == OutageStage::Unobserved.name()
-            || STATES.into_iter().any(|state| state_name(state) == word);
-        return (is_state || all_kinds().any(|kind| kind_name(kind) == word))
-            .then(|| name(word).to_lowercase());
+}
+
+/// The type of an event, such as `LicenseExpiring`.
+fn constant_in_words(word: &str) -> Option<String> {
+    let is_type =
+        word.starts_with(char::is_uppercase) && all_kinds().any(|kind| kind_name(kind) == word);
+    is_type.then(|| name(word).to_lowercase())
+}
+
+/// Shortens a duration that is in milliseconds or ends with zeros, such as `3000ms` or `24h00m`.
+fn duration_in_words(word: &str) -> Option<String> {
+    if !["ms", "m00s", "h00m"].iter().any(|end| word.ends_with(end)) {
+        return None;
     }
-    ["ms", "m00s", "h00m"].iter().find(|end| word.ends_with(*end))?;
     let duration = go_duration::parse(word).ok()?;
     Some(match duration.as_secs() {
         seconds if seconds == 0 || seconds % 60 != 0 => format!("{}s", duration.as_secs_f64()),
@@ -67,14 +73,16 @@ mod tests {
     fn constants_and_durations_become_words_except_in_the_subject() {
         assert_eq!(name("RECEIVER_UNKNOWN"), "Receiver unknown");
         for (text, expected) in [
-            ("cluster LATE is LOST: env=LOST", "cluster LATE is lost: env=LOST"),
-            ("incident 1 (ClusterLost LATE)", "incident 1 (cluster lost LATE)"),
+            (
+                "incident 1 (ClusterFlappingStarted QuotaNear)",
+                "incident 1 (cluster flapping started QuotaNear)",
+            ),
             ("for 24h00m, interval 3000ms; 500ms 5m00s", "for 1 day, interval 3s; 0.5s 5m"),
             ("updated: muted for 1h00m", "updated: silenced for 1h"),
             ("updated: unmuted, region eu", "updated: no longer silenced, region eu"),
             ("2h05m of  problems", "2h05m of  problems"),
         ] {
-            assert_eq!(plain(text, "LATE"), expected);
+            assert_eq!(plain(text, "QuotaNear"), expected);
         }
     }
 }

@@ -83,7 +83,7 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
             fs::read_to_string(&log).ok().filter(|text| text.contains(part))
         })
     };
-    wait_for("is LATE");
+    wait_for("one heartbeat is missing");
     let listed = Command::new("ps").args(["-Aww", "-o", "ppid=,pid=,args="]).output().unwrap();
     let (listed, parent) = (String::from_utf8_lossy(&listed.stdout), format!("{} ", demo.0.id()));
     let mut children = listed.lines().filter_map(|line| line.trim().strip_prefix(&parent));

@@ -228,7 +228,7 @@ async fn failed_deliveries_are_listed_and_retried() {
     let failed = &operator.receiver("ops")["failed"][0];
     assert_eq!((&failed["subject"], &failed["error"]), (&"a".into(), &"HTTP status 500".into()));
     let table = operator.ok(&["list"]);
-    assert!(table.contains("cluster a is MISSING"), "{table}");
+    assert!(table.contains("cluster a is unknown: two heartbeats"), "{table}");
 
     // After ten errors, LOST tries to overtake MISSING, and fails too.
     let printed = operator.ok(&["retry", "ops"]);
@@ -283,7 +283,7 @@ async fn alertmanager_gets_active_and_resolved_alerts() {
     assert_eq!(missing[0]["labels"]["cluster_id"], "a", "{missing:?}");
     assert!(!missing.iter().any(&is_resolved), "getting worse ends nothing: {missing:?}");
     assert_eq!(lost["labels"]["region"], "eu", "{lost}");
-    assert!(lost["annotations"]["summary"].as_str().unwrap().starts_with("cluster a is LOST"));
+    assert!(lost["annotations"]["summary"].as_str().unwrap().starts_with("cluster a is unknown"));
     assert!(lost["endsAt"].as_str() > lost["startsAt"].as_str(), "{lost}");
 
     replicas.client(0).delete("a").await.unwrap();

@@ -100,6 +100,44 @@ fn seconds(time: &Value) -> i64 {
     time.as_str().unwrap().parse::<Timestamp>().unwrap().seconds
 }
 
+#[tokio::test]
+async fn nobody_shortens_a_colleagues_silence_by_accident() {
+    let (_server, [first, script]) = start().await;
+    let of_first = || {
+        let mut silences = first.silences();
+        silences.retain(|it| it["author"] == first.name.as_str());
+        silences.iter().map(|it| (it["name"].clone(), it["end"].clone())).collect::<Vec<_>>()
+    };
+    first.run("silence create a --for 7d");
+    first.run("silence create upgrade b --for 7d");
+    first.run("silence create c --at 2099-01-31T22:00 --for 2h");
+    first.run("cluster update c --mute --for 7d --yes");
+    let before = of_first();
+    assert_eq!(before.len(), 4, "{before:?}");
+
+    for commands in [
+        "create --cluster a --for 30m; end --cluster a",
+        "create a --for 30m; update a --for 10m; end a",
+        "update --cluster a --for 10m; end a --cluster a",
+        "create deploy a --for 30m; end a",
+        "create upgrade c --for 30m; update upgrade --for 10m; end upgrade --cluster b; end upgrade",
+        "create upgrade b --for 30m; end upgrade --cluster b",
+        "create c --at 2099-01-30T22:00 --for 1h; end c-tokyo",
+    ] {
+        for command in commands.split("; ") {
+            script.run(&format!("silence {command} --yes"));
+            assert_eq!(of_first(), before, "{command}");
+        }
+        assert_eq!(first.silences().len(), before.len(), "{commands}");
+    }
+    script.run("cluster update c --mute --for 10m --yes");
+    assert_eq!(of_first(), before);
+
+    let named = script.run("silence end upgrade");
+    assert!(named.err.contains("concerns that of robot:berlin"), "{named:?}");
+    assert_eq!(of_first().len(), 3);
+}
+
 /// Times are hours from the start of 2099-01-31 in UTC.
 #[derive(Clone, Debug, PartialEq)]
 struct PlainSilence {

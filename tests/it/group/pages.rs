@@ -14,7 +14,7 @@ const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// Longer than the leader needs to report an unreachable replica.
 const REBOOT: Duration = Duration::from_secs(14);
 
-const REGION_LOST: &str = "critical MusterRegionDisconnected: The replicas in region ap";
+const REGION_LOST: &str = "warning MusterRegionDisconnected: The replicas in region ap";
 const CUT_OFF: &str =
     "critical MusterQuorumLost: Replica r2 is cut off, or the other replicas are down";
 const QUORUM_LOST: &str = "critical MusterQuorumLost: Muster has lost the majority";

@@ -145,7 +145,7 @@ impl StoryCheck<'_> {
     }
 
     fn may_page(&self) -> bool {
-        self.cluster.is_production && self.story.maintenance.is_none()
+        self.cluster.is_production && self.story.silences.is_empty()
     }
 
     fn has_outage_of_muster(&self) -> bool {
@@ -326,7 +326,12 @@ impl StoryCheck<'_> {
                 };
 
                 let start = second(end - event.duration);
-                let has_true_start = troubles.iter().any(|it| it.start.abs_diff(start) <= slack);
+                // An outage of Muster delays the start, but never makes it earlier.
+                let earliest = |time: &Range<u64>| {
+                    time.start.saturating_sub(INTERVAL + EVALUATION + RECONNECT)
+                };
+                let has_true_start =
+                    troubles.iter().any(|it| (earliest(it)..=it.start + slack).contains(&start));
                 let has_true_end = update.is_start()
                     || troubles.iter().any(|it| it.end.abs_diff(second(end)) <= slack);
                 if !has_true_start || !has_true_end {
@@ -370,11 +375,17 @@ impl StoryCheck<'_> {
             "too little is up",
         )?;
         require(excused <= self.blind_time(), "too much is excused")?;
-        if let Some(maintenance) = &self.story.maintenance {
-            let overrun = length(&faults)
-                .saturating_sub(faults.iter().map(|it| overlap(it, maintenance)).sum());
+        if let Some(first_silence) = self.story.silences.first()
+            && !self.story.is_muted
+        {
+            let overlaps =
+                |time| self.story.silences.iter().map(|it| overlap(time, it)).sum::<u64>();
+            let mut unplanned = length(&faults).saturating_sub(faults.iter().map(overlaps).sum());
+            if faults.iter().any(|it| it.start < first_silence.start) {
+                unplanned += slack(&faults);
+            }
             return require(
-                self.has_outage_of_muster() || down + silent <= overrun,
+                self.has_outage_of_muster() || down + silent <= unplanned,
                 "it was planned",
             );
         }

@@ -40,11 +40,13 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use muster_log::Severity;
     use muster_state::level;
+    use muster_state::monitoring::sentences::event_sentence;
     use muster_types::component::Component;
 
     use super::super::pager::Pager;
-    use super::super::run::run;
+    use super::super::run::{Outcome, run};
     use super::super::world::{Cluster, Engineer, MINUTE, Story, World};
     use super::*;
     use crate::random::SeededRng;
@@ -56,12 +58,16 @@ mod tests {
     }
 
     fn pager(episodes: Vec<Episode>, engineer: Engineer, seed: u64) -> Pager {
+        outcome(episodes, engineer, seed).pager
+    }
+
+    fn outcome(episodes: Vec<Episode>, engineer: Engineer, seed: u64) -> Outcome {
         let end = 35 * MINUTE;
         let stories = vec![Story { chapter: 0..end, episodes, engineer, ..Story::default() }];
         let cluster =
             Cluster { id: "a".to_owned(), stories, is_production: true, probes_first: false };
         let world = World { clusters: vec![cluster], end, ..World::default() };
-        run(&world, seed, level::NEWEST, |_, _| ()).pager
+        run(&world, seed, level::NEWEST, |_, _| ())
     }
 
     #[test]
@@ -79,6 +85,23 @@ mod tests {
             assert!(
                 pager.pages[1..].iter().all(|page| page.mentions[0].component == expected),
                 "{pager:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_page_for_intermittent_trouble_says_so() {
+        for history in HISTORIES.into_iter().filter(|it| it.expectation == OnePage) {
+            let state = outcome(history.episodes(START), Engineer::default(), 1).state;
+            let starts = state.incidents().iter().flat_map(|incident| &incident.updates);
+            let page =
+                starts.map(|it| &it.event).find(|it| it.severity == Severity::Critical).unwrap();
+            let sentence = event_sentence(page);
+            let is_too_short = history.length < if history.fault == CRASHED { 150 } else { 600 };
+            assert_eq!(
+                sentence.contains("intermittently"),
+                is_too_short,
+                "{history:?}: {sentence}"
             );
         }
     }

@@ -80,6 +80,20 @@ mod tests {
     }
 
     #[test]
+    fn the_rules_of_level_10_page_after_silences_and_count_outages_of_muster() {
+        let seeds = (1..=40).filter(|seed| seed % 5 != 0);
+        let mut missing =
+            vec!["retried deployment", "silenced after the failure", "wrong duration"];
+        for violation in seeds.flat_map(|seed| run_seed(seed, 10)) {
+            missing.retain(|text| !violation.contains(text));
+            if missing.is_empty() {
+                return;
+            }
+        }
+        panic!("not found: {missing:?}");
+    }
+
+    #[test]
     fn the_rules_of_level_8_miss_pages_and_send_false_ones() {
         let found = (1..=10).flat_map(|seed| run_seed(seed, 8)).collect::<Vec<_>>().join("\n");
         for kind in ["missed page", "false page"] {

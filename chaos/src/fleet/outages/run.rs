@@ -294,21 +294,25 @@ impl Group {
         }
     }
 
-    /// Starts the maintenance of a cluster, and acknowledges its incident.
+    /// Starts the silence of a cluster, and acknowledges its incident.
     fn operate(&mut self, cluster: &Cluster, now: u64) {
         let Some(story) = cluster.story_at(now) else { return };
         let Some(stored) = self.state.fleet().get(&cluster.id) else { return };
 
-        let planned_until = stored.attributes.as_ref().map(|it| it.maintenance_until);
-        if let Some(window) = &story.maintenance
-            && window.contains(&now)
-            && planned_until != Some(log_time(window.end))
+        let silenced_until =
+            stored.attributes.as_ref().map(|it| it.maintenance_until.max(it.muted_until));
+        if let Some(silence) = story.silences.iter().find(|it| it.contains(&now))
+            && silenced_until != Some(log_time(silence.end))
         {
-            let set = SetClusterAttributes {
-                clusters: vec![cluster.id.clone()],
-                maintenance_until_us: Some(log_time(window.end).as_micros()),
-                ..SetClusterAttributes::default()
-            };
+            let end = log_time(silence.end).as_micros();
+            let mut set =
+                SetClusterAttributes { clusters: vec![cluster.id.clone()], ..<_>::default() };
+            if story.is_muted {
+                set.muted = Some(true);
+                set.muted_until_us = end;
+            } else {
+                set.maintenance_until_us = Some(end);
+            }
             self.apply(Kind::SetClusterAttributes(set), now);
         }
 

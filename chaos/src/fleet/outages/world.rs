@@ -52,7 +52,9 @@ pub(super) struct Story {
     pub(super) chapter: Range<u64>,
     /// In order, without overlaps.
     pub(super) episodes: Vec<Episode>,
-    pub(super) maintenance: Option<Range<u64>>,
+    pub(super) silences: Vec<Range<u64>>,
+    /// The silences are no maintenance.
+    pub(super) is_muted: bool,
     pub(super) expectation: Expectation,
     pub(super) engineer: Engineer,
 }
@@ -283,9 +285,9 @@ impl Story {
                 name: history.name,
                 chapter,
                 episodes: history.episodes(start),
-                maintenance: None,
                 expectation: history.expectation,
                 engineer,
+                ..Story::default()
             };
         }
         Story { chapter, engineer, ..Story::with_random_lengths(rng, start) }
@@ -295,10 +297,9 @@ impl Story {
         let mut components = COMPONENTS;
         rng.shuffle(&mut components);
         let [first, second, ..] = components.map(Fault::Broken);
-        let kind = rng.below(17);
+        let kind = rng.below(20);
 
         let mut story = Writer { rng, now: start, episodes: Vec::new() };
-        let mut maintenance = None;
         let name = match kind {
             0 => "quiet",
             1 | 2 => {
@@ -373,21 +374,45 @@ impl Story {
                 story.fail(first, MINUTE, 3 * MINUTE);
                 "gap in an outage"
             }
-            15 => {
+            _ => return Story::with_silences(story, first),
+        };
+        Story { name, episodes: story.episodes, ..Story::default() }
+    }
+
+    fn with_silences(mut story: Writer<'_>, broken: Fault) -> Story {
+        let start = story.now;
+        let mut silences = Vec::new();
+        let mut is_muted = false;
+        let name = match story.rng.below(5) {
+            0 => {
                 story.work(10, MINUTE);
-                story.fail(first, 5 * MINUTE, 9 * MINUTE);
-                maintenance = Some(start..story.now - OVERRUN);
+                story.fail(broken, 5 * MINUTE, 9 * MINUTE);
+                silences.push(start..story.now - OVERRUN);
                 "short overrun"
+            }
+            1 => {
+                story.work(10, MINUTE);
+                story.fail(CRASHED, 9 * MINUTE, 12 * MINUTE);
+                let retry = start + 5 * MINUTE;
+                silences.extend([start..retry - story.rng.between(1, OVERRUN), retry..story.now]);
+                "retried deployment"
+            }
+            2 | 3 => {
+                let fault = if story.rng.coin() { broken } else { Fault::NodeDead };
+                story.fail(fault, 12 * MINUTE, 20 * MINUTE);
+                silences.push(start + 2 * MINUTE..story.now - story.rng.between(0, OVERRUN));
+                is_muted = story.rng.coin();
+                "silenced after the failure, and repaired"
             }
             _ => {
                 story.work(10, 2 * MINUTE);
-                let fault = if story.rng.coin() { first } else { Fault::NodeDead };
+                let fault = if story.rng.coin() { broken } else { Fault::NodeDead };
                 story.fail(fault, 3 * MINUTE, 25 * MINUTE);
                 story.work(1, 3 * MINUTE);
-                maintenance = Some(start..story.now);
+                silences.push(start..story.now);
                 "maintenance"
             }
         };
-        Story { name, episodes: story.episodes, maintenance, ..Story::default() }
+        Story { name, episodes: story.episodes, silences, is_muted, ..Story::default() }
     }
 }

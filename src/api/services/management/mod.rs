@@ -11,6 +11,8 @@ mod locks;
 mod plan;
 mod policies;
 mod review;
+mod rotation;
+mod samples;
 mod users;
 
 use muster_actors::context::ServerContext;
@@ -88,7 +90,7 @@ methods! {
     forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
     list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
     decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
-    rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
+    rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: rotation::rotate_secrets;
     announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
     refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
 

@@ -1,5 +1,6 @@
 //! How earlier levels monitor the fleet.
 
+mod level10;
 pub(crate) mod level2;
 pub(super) mod level7;
 pub(crate) mod level8;

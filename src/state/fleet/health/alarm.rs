@@ -70,7 +70,7 @@ pub(crate) struct Alarm {
     pub(crate) is_watched: bool,
     /// The cluster has been up since its outage was last confirmed.
     pub(crate) has_recovered: bool,
-    /// The end of a silence, for as long as the alarm waits for a failed heartbeat after it.
+    /// Only at feature level 10: the end of a silence, while the alarm waits for a failed heartbeat.
     pub(crate) silence_ended: Option<LogTime>,
 }
 

@@ -60,7 +60,9 @@ pub(crate) struct Irregularities {
     pub(crate) locked_out: LogTime,
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(crate) agent_seen: LogTime,
-    pub(crate) maintenance_absence: MaintenanceAbsence,
+    pub(crate) last_silence: LastSilence,
+    /// Up to feature level 10: the maintenance during which the cluster fell silent.
+    pub(crate) maintenance_at_level_10: LastSilence,
     pub(crate) timeline: Timeline,
     pub(crate) alarm: Option<Alarm>,
     /// When the last urgent alarm ended.
@@ -70,33 +72,31 @@ pub(crate) struct Irregularities {
     pub(crate) protection: Option<Box<log::Protection>>,
 }
 
-/// Whether a cluster fell silent during a maintenance. Such a cluster gets time for one heartbeat
-/// after the end of the maintenance.
+/// The last silence of a cluster, for as long as it holds back incidents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MaintenanceAbsence {
-    /// No maintenance explains an absence of the cluster.
+pub enum LastSilence {
     #[default]
     None,
-    /// The maintenance was still running at the last evaluation.
+    /// The silence was still running at the last evaluation.
     Running,
-    /// An evaluation noticed the end of the maintenance at this time.
+    /// An evaluation noticed the end of the silence at this time.
     Ended(LogTime),
 }
 
-impl MaintenanceAbsence {
-    fn load(ended: Option<LogTime>) -> MaintenanceAbsence {
+impl LastSilence {
+    fn load(ended: Option<LogTime>) -> LastSilence {
         match ended {
-            None => MaintenanceAbsence::None,
-            Some(LogTime::NEVER) => MaintenanceAbsence::Running,
-            Some(time) => MaintenanceAbsence::Ended(time),
+            None => LastSilence::None,
+            Some(LogTime::NEVER) => LastSilence::Running,
+            Some(time) => LastSilence::Ended(time),
         }
     }
 
     fn to_proto(self) -> Option<u64> {
         match self {
-            MaintenanceAbsence::None => None,
-            MaintenanceAbsence::Running => Some(0),
-            MaintenanceAbsence::Ended(time) => Some(time.as_micros()),
+            LastSilence::None => None,
+            LastSilence::Running => Some(0),
+            LastSilence::Ended(time) => Some(time.as_micros()),
         }
     }
 }
@@ -144,9 +144,9 @@ impl ClusterHealth {
         self.since = now;
 
         if has_changed {
-            let Irregularities { changes, maintenance_absence, .. } =
+            let Irregularities { changes, maintenance_at_level_10, .. } =
                 &mut **self.irregular.get_or_insert_default();
-            *maintenance_absence = MaintenanceAbsence::None;
+            *maintenance_at_level_10 = LastSilence::None;
             if changes.len() >= CHANGES_MAX {
                 changes.remove(0);
             }
@@ -215,8 +215,8 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
-    pub(crate) fn maintenance_absence(&self) -> MaintenanceAbsence {
-        self.irregular.as_ref().map_or(MaintenanceAbsence::None, |it| it.maintenance_absence)
+    pub(crate) fn last_silence(&self) -> LastSilence {
+        self.irregular.as_ref().map_or(LastSilence::None, |it| it.last_silence)
     }
 
     /// The gaps so far no longer count for the learned interval.
@@ -244,7 +244,8 @@ impl ClusterHealth {
             alarm: record.alarm.as_ref().map(Alarm::load),
             alarm_ended: record.alarm_ended(),
             has_ignored_report: record.has_ignored_report,
-            maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended()),
+            last_silence: LastSilence::load(record.last_silence_end()),
+            maintenance_at_level_10: LastSilence::load(record.maintenance_ended()),
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
@@ -294,7 +295,8 @@ impl ClusterHealth {
             alarm: irregular.alarm.map(Alarm::to_proto),
             alarm_ended_us: irregular.alarm_ended.as_micros(),
             has_ignored_report: irregular.has_ignored_report,
-            maintenance_ended_us: irregular.maintenance_absence.to_proto(),
+            last_silence_end_us: irregular.last_silence.to_proto(),
+            maintenance_ended_us: irregular.maintenance_at_level_10.to_proto(),
             downtimes_known_since_us: irregular.timeline.known_since.as_micros(),
             protection: irregular.protection.map(|protection| *protection),
         };

@@ -69,10 +69,10 @@ impl Evaluator<'_> {
         }
 
         let alarm = self.alarm_in_trouble(cluster, new, now, next)?;
-        if !is_watched {
-            return Some(Alarm { is_watched: false, silence_ended: None, ..alarm });
+        if is_watched && !self.entry.has(Feature::GraceAfterSilences) {
+            return Some(self.unsilenced_alarm_at_level_10(cluster, alarm, now));
         }
-        Some(self.unsilenced_alarm(cluster, alarm, now))
+        Some(Alarm { is_watched, silence_ended: None, ..alarm })
     }
 
     /// Only the alarm of a confirmed outage outlasts the recovery, until the cluster is stable.
@@ -222,6 +222,15 @@ impl Evaluator<'_> {
         self.is_down_too_long(&spells)
     }
 
+    /// Whether the current trouble alone is too short to confirm an outage.
+    pub(crate) fn is_intermittent(self, cluster: &Cluster) -> bool {
+        let spells = self.recent_spells(cluster, self.entry.time);
+        let is_down_in_a_row = total(&spells, |it| it.is_current && it.trouble != Trouble::Absence)
+            >= self.confirmation_time();
+        let is_lost = cluster.health.status == Status::Lost;
+        !is_down_in_a_row && !is_lost && spells.iter().any(|spell| !spell.is_current)
+    }
+
     /// Rules 1 and 2.
     fn is_down_too_long(self, failures: &[Spell]) -> bool {
         total(failures, |spell| spell.is_current) >= self.confirmation_time()
@@ -270,7 +279,7 @@ impl Evaluator<'_> {
     }
 
     /// Trouble that has been observed for this long is more than a restart.
-    pub(super) fn confirmation_time(self) -> Duration {
+    pub(crate) fn confirmation_time(self) -> Duration {
         self.scaled(DOWN_IN_A_ROW)
     }
 

@@ -8,16 +8,14 @@
 
 use std::time::Duration;
 
-use muster_hooks::mutant;
 use muster_log::ConditionKind;
 
 use crate::earlier_levels::monitoring::level2::heartbeats::interval_ms_at_level_2;
-use crate::events::Suppression;
 use crate::fleet::Cluster;
 use crate::fleet::arrivals::{Arrivals, GAPS};
 use crate::fleet::health::alarm::Alarm;
 use crate::fleet::health::record::{
-    ClusterHealth, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
+    ClusterHealth, INTERVAL_DEFAULT_MS, IntervalSource, LastSilence,
 };
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::{CurrentDowntime, Liveness, Outage};
@@ -41,7 +39,8 @@ const RESTART_FACTOR: u64 = 6;
 pub struct Evaluation {
     pub status: Status,
     pub in_maintenance: bool,
-    pub maintenance_absence: MaintenanceAbsence,
+    pub last_silence: LastSilence,
+    pub maintenance_at_level_10: LastSilence,
     pub flapping: bool,
     pub alerted: bool,
     pub overdue: bool,
@@ -114,7 +113,9 @@ impl Evaluator<'_> {
         let is_muted = self.evaluate_silences(cluster, &mut new, now, &mut next);
         self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
 
-        let is_watched = maintenance_end.is_none() && !is_muted;
+        new.last_silence = self.evaluate_last_silence(cluster, is_muted, now, &mut next);
+        let is_watched =
+            maintenance_end.is_none() && !is_muted && new.last_silence == LastSilence::None;
         new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
         // The incident about a confirmed outage covers its changes.
         new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
@@ -146,7 +147,7 @@ impl Evaluator<'_> {
         let mut new = Evaluation { status, flapping, liveness, ..Evaluation::default() };
         if status >= Status::Late && maintenance_end.is_some() {
             new.in_maintenance = true;
-            new.maintenance_absence = self.evaluate_maintenance_absence(cluster, now);
+            new.maintenance_at_level_10 = self.evaluate_maintenance_at_level_10(cluster, now);
             next.add(maintenance_end);
         }
         new
@@ -192,22 +193,6 @@ impl Evaluator<'_> {
         new.unprotected = self.evaluate_protection(cluster, new.status, now, next);
     }
 
-    /// Evaluates a cluster that is in maintenance and is LATE or worse at `now`.
-    fn evaluate_maintenance_absence(self, cluster: &Cluster, now: LogTime) -> MaintenanceAbsence {
-        if !self.entry.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
-            return MaintenanceAbsence::None;
-        }
-        let was_healthy = cluster.health.status < Status::Late;
-        if was_healthy {
-            return MaintenanceAbsence::Running;
-        }
-
-        let stored = cluster.health.maintenance_absence();
-        let has_just_ended =
-            stored == MaintenanceAbsence::Running && self.planned_end(cluster, now).is_none();
-        if has_just_ended { MaintenanceAbsence::Ended(now) } else { stored }
-    }
-
     /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
     /// registration had been a heartbeat.
     fn overdue_at(self, cluster: &Cluster) -> LogTime {
@@ -220,7 +205,7 @@ impl Evaluator<'_> {
     }
 
     /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
-    fn unobserved_at(self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
+    pub(crate) fn unobserved_at(self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
         let grace = self.grace();
         let absence = Absence::new(last_seen, self.interval(cluster), grace, Vec::new());
         let intervals_end = absence.expected_at(UNOBSERVED_INTERVALS) + absence.slack() + TICK;
@@ -321,48 +306,6 @@ impl Evaluator<'_> {
         Some((lost, earliest.max(next_report).max(now)))
     }
 
-    /// The kind of the silence that keeps the problems of a cluster from opening an incident.
-    pub fn silenced_by(self, cluster: &Cluster, now: LogTime) -> Option<Suppression> {
-        if self.maintenance_end(cluster, now).is_some() {
-            return Some(Suppression::Maintenance);
-        }
-        cluster.is_muted().then_some(Suppression::Muted)
-    }
-
-    /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
-    /// fell silent during it, a maintenance lasts until the next heartbeat is missing.
-    pub fn maintenance_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        if let Some(end) = self.planned_end(cluster, now) {
-            return Some(end);
-        }
-
-        let ended = match cluster.health.maintenance_absence() {
-            MaintenanceAbsence::None => return None,
-            // No evaluation has stored the end yet.
-            MaintenanceAbsence::Running => now,
-            MaintenanceAbsence::Ended(time) => time,
-        };
-        let end = self.return_deadline(cluster, ended)?;
-        (end > now).then_some(end)
-    }
-
-    /// When the first heartbeat after a maintenance that has `ended` counts as missing.
-    fn return_deadline(self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
-        let last_due = ended - (ended - self.last_seen(cluster)).remainder(self.interval(cluster));
-
-        let absence = self.absence_since(cluster, last_due);
-        let (_, late_at) = absence.next_status(Status::Healthy, LogTime::NEVER)?;
-        let deadline = late_at.min(self.unobserved_at(cluster, last_due));
-
-        // An agent that retries does not send at its regular times, so it gets a grace period.
-        let earliest = ended + self.grace();
-        Some(deadline.max(earliest))
-    }
-
-    fn planned_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        self.monitoring.planned_silences.end_for(cluster).filter(|end| *end > now)
-    }
-
     /// The time since the last heartbeat of a cluster that is available.
     pub fn absence(self, cluster: &Cluster) -> Absence {
         self.absence_since(cluster, self.last_seen(cluster))
@@ -448,14 +391,21 @@ impl ClusterHealth {
             clears_muted: false,
             sets_muted: false,
             ends_silence: false,
-            maintenance_absence: self.maintenance_absence(),
+            last_silence: self.last_silence(),
+            maintenance_at_level_10: self.maintenance_at_level_10(),
         }
     }
 
     pub(crate) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
-        self.change_irregular(|stored| stored.maintenance_absence = evaluation.maintenance_absence);
+        if evaluation.last_silence != LastSilence::None {
+            self.irregular.get_or_insert_default();
+        }
+        self.change_irregular(|stored| {
+            stored.last_silence = evaluation.last_silence;
+            stored.maintenance_at_level_10 = evaluation.maintenance_at_level_10;
+        });
         self.record_unprotected_cause(evaluation.unprotected);
         self.set_alarm(evaluation.alarm);
         if self.has_confirmed_outage() {

@@ -13,6 +13,7 @@ use crate::fleet::health::status::Status;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
 use crate::monitoring::evidence::absence::Absence;
+use crate::time::DurationExt as _;
 
 impl Evaluator<'_> {
     /// The condition that makes a cluster with this `status` unprotected at `now`.
@@ -36,9 +37,20 @@ impl Evaluator<'_> {
         let has_reported_outage = !cluster.problem().is_empty() || status == Status::Recovering;
         let is_up = status < Status::Late && cluster.health.alarm().is_none();
         let can_be_cause = |kind: &ConditionKind| {
-            !self.fails_in_outages(*kind, has_reported_outage)
-                || current == Some(*kind)
-                || (is_up && next.is_due_or_schedule(settled, now))
+            if current == Some(*kind) {
+                return true;
+            }
+            let may_be_consequence = self.fails_in_outages(*kind, has_reported_outage)
+                && !(is_up && next.is_due_or_schedule(settled, now));
+            if may_be_consequence {
+                return false;
+            }
+            let is_confirmed = self.has_worked_since_failure(cluster, protection, *kind);
+            if !is_confirmed {
+                // A routine heartbeat causes no evaluation.
+                next.add(Some(now + protection.period()));
+            }
+            is_confirmed
         };
 
         let lasting = self.lasting_failures(protection);
@@ -52,6 +64,30 @@ impl Evaluator<'_> {
             return current;
         }
         cause
+    }
+
+    /// Whether a good heartbeat shows that the condition does not fail because of an outage. With a
+    /// long interval, the condition fails well before the heartbeats reveal that outage.
+    fn has_worked_since_failure(
+        self,
+        cluster: &Cluster,
+        protection: &Protection,
+        kind: ConditionKind,
+    ) -> bool {
+        let needs_proof = self.entry.has(Feature::ConfirmedConditions)
+            && cluster.has_agent()
+            && self.fails_in_outages(kind, true);
+        if !needs_proof {
+            return true;
+        }
+
+        // A silent agent has missed its renewal by this time. Any other lasting failure began at
+        // least three periods before the last renewal.
+        let margin = protection.period().times(2);
+        let renewed = protection.renewed();
+        let failing =
+            if kind == ConditionKind::Agent { renewed + margin } else { renewed - margin };
+        cluster.problem().is_empty() && self.last_report(cluster) >= failing
     }
 
     /// Whether the condition fails as a mere consequence of an outage.

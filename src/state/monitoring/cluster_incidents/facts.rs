@@ -10,6 +10,7 @@ use muster_log::{FleetEventKind, IncidentKind, Severity};
 use crate::events::{Closure, Details, Event, Outage, OutageStage, Suppression, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage};
+use crate::fleet::health::record::LastSilence;
 use crate::fleet::health::status::Status;
 use crate::fleet::tiers::loss_severity;
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
@@ -142,14 +143,16 @@ impl Monitor<'_> {
     }
 
     fn update_each_incident(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<Event>) {
+        let awaits_evidence = cluster.health.last_silence() != LastSilence::None;
         let silenced_by = self.evaluator().silenced_by(cluster, self.entry.time);
+        let silenced_by = silenced_by.or(awaits_evidence.then_some(Suppression::Maintenance));
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
         }
 
         self.close_replaced_incidents(id, cluster, &mut facts);
 
-        let is_waiting = self.evaluator().awaits_fresh_evidence(cluster);
+        let is_waiting = self.evaluator().is_alarm_waiting_at_level_10(cluster);
         let held_back_by = silenced_by.or(is_waiting.then_some(Suppression::Maintenance));
         for kind in CLUSTER_KINDS {
             if kind == IncidentKind::ClusterUnheard {

@@ -16,7 +16,7 @@ use crate::fleet::health::timeline::Liveness;
 use crate::incidents::changes::Start;
 use crate::incidents::resolution;
 use crate::level::Feature;
-use crate::monitoring::Monitor;
+use crate::monitoring::{Evaluator, Monitor};
 
 const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
 
@@ -50,7 +50,7 @@ impl Monitor<'_> {
         let is_up = cluster.health.timeline().liveness() == Liveness::Up && !cluster.health.overdue;
         if notifies {
             let fact = take(facts, &[problem.kind()]).unwrap_or(problem);
-            let event = fact.with_severity(alarm.severity(cluster.tier()));
+            let event = self.with_alarm(fact, cluster, alarm);
             let shared_page = self.shared_page(cluster, &event, is_new_trouble);
             let start =
                 Start { cluster: Some(cluster), has_new_trouble: is_new_trouble, shared_page };
@@ -90,11 +90,22 @@ impl Monitor<'_> {
 
     /// The event that opens or escalates the incident.
     fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> Event {
-        let event = self.outage_fact(id, cluster).with_severity(alarm.severity(cluster.tier()));
+        let event = self.with_alarm(self.outage_fact(id, cluster), cluster, alarm);
         if !self.entry.has(Feature::ElapsedDowntime) {
             return event;
         }
         Event { time: self.entry.time, ..event }
+    }
+
+    /// Adds the severity of the alarm, and whether intermittent trouble has confirmed it.
+    fn with_alarm(&self, mut event: Event, cluster: &Cluster, alarm: Alarm) -> Event {
+        if let Details::Outage(outage) = &mut event.details
+            && self.entry.has(Feature::RecordedRelapses)
+        {
+            outage.is_intermittent =
+                alarm.is_confirmed() && self.evaluator().is_intermittent(cluster);
+        }
+        event.with_severity(alarm.severity(cluster.tier()))
     }
 
     /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
@@ -150,7 +161,7 @@ impl Monitor<'_> {
         let end = match take(facts, &[Kind::ClusterRecovered, Kind::ClusterFirstHeartbeat]) {
             Some(fact) => fact,
             None if cluster.health.alarm().is_some() => self.silencing(incident, cluster),
-            None if incident.calm_since.is_some() => recovery(incident, cluster),
+            None if incident.calm_since.is_some() => recovery(self.evaluator(), incident, cluster),
             None => resolution(incident, "no heartbeat is missing"),
         };
         self.incident_handler().resolve(INCIDENT, id, end);
@@ -183,10 +194,11 @@ fn is_worse(incident: &Incident, problem: &Event, alarm: Alarm) -> bool {
 }
 
 /// The end of an incident that has stayed open until the cluster was stable.
-fn recovery(incident: &Incident, cluster: &Cluster) -> Event {
+fn recovery(evaluator: Evaluator<'_>, incident: &Incident, cluster: &Cluster) -> Event {
     let start = incident.outage_start.or(incident.last_seen).unwrap_or(incident.opened());
     let recovered = incident.calm_since.unwrap_or(start);
     let from = incident.problem().details.outage().map(|outage| outage.stage).unwrap_or_default();
     let details = Details::Recovered { from, to: cluster.health.status };
-    Event::of_cluster(&incident.subject, cluster, details).with_duration(recovered - start)
+    Event::of_cluster(&incident.subject, cluster, details)
+        .with_duration(evaluator.outage_length(cluster, start, recovered))
 }

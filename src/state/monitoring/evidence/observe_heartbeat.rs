@@ -193,7 +193,10 @@ impl Evaluator<'_> {
     ) -> Option<HeartbeatChange> {
         let notified = cluster.health.notified;
         let was_overdue = cluster.health.overdue;
-        let absence = now - self.recorded_outage_start(cluster).unwrap_or(self.last_seen(cluster));
+        let absence = match self.recorded_outage_start(cluster) {
+            Some(start) => self.outage_length(cluster, start, now),
+            None => now - self.last_seen(cluster),
+        };
         let is_first = !cluster.has_sent_heartbeat();
         let old_interval = self.interval(cluster);
         let was_available = cluster.health.available_until() == LogTime::NEVER;

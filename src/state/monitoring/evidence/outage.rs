@@ -1,13 +1,23 @@
-//! When the outage of a cluster began. Events, incidents and views all count from this time.
+//! When the outage of a cluster began, and for how long it has lasted. Events, incidents and views
+//! all count from this time.
 //!
 //! An outage lasts until the cluster works again. A gap in its heartbeats, another cause or a silence
-//! does not start a new one.
+//! does not start a new one. Time without Muster belongs to it only if the cluster was in trouble
+//! before and after that time.
+
+use std::time::Duration;
+
+use muster_log::Downtime;
 
 use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
+
+fn is_trouble(period: &Downtime) -> bool {
+    Liveness::of(period) != Liveness::Excused
+}
 
 impl Evaluator<'_> {
     /// The first failed heartbeat, or the last good one if the outage began with an absence. `None`
@@ -22,6 +32,12 @@ impl Evaluator<'_> {
         if !Liveness::of(first).is_unknown() {
             return Some(first.start());
         }
+        if !is_trouble(first)
+            && self.entry.has(Feature::ObservedOutages)
+            && let Some(trouble) = periods.iter().find(|period| is_trouble(period))
+        {
+            return Some(self.start_after_own_outage(cluster, trouble));
+        }
 
         let last_report = self.last_report(cluster);
         if last_report <= first.start() {
@@ -35,11 +51,52 @@ impl Evaluator<'_> {
         )
     }
 
+    /// The start of a `trouble` that directly follows an outage of Muster.
+    fn start_after_own_outage(self, cluster: &Cluster, trouble: &Downtime) -> LogTime {
+        if !Liveness::of(trouble).is_unknown() {
+            return trouble.start();
+        }
+        // An absence counts from the last excused heartbeat, or from the return of Muster.
+        let last_excused = trouble.start() - self.interval(cluster);
+        let own_outages = self.monitoring.outages.since(cluster.region(), last_excused);
+        let returns = own_outages.iter().map(|outage| outage.end);
+        returns.filter(|end| *end <= trouble.start()).fold(last_excused, LogTime::max)
+    }
+
     /// The start of the outage for the records of the state, which earlier levels write without it.
     pub(crate) fn recorded_outage_start(self, cluster: &Cluster) -> Option<LogTime> {
         if !self.entry.has(Feature::WholeOutages) {
             return None;
         }
         self.outage_start(cluster)
+    }
+
+    /// The length of the last outage, given its `start` and the first good heartbeat after it.
+    pub(crate) fn outage_length(
+        self,
+        cluster: &Cluster,
+        start: LogTime,
+        recovered: LogTime,
+    ) -> Duration {
+        let mut outages = cluster.health.timeline().outages().rev();
+        let last_trouble = outages.find_map(|periods| periods.iter().rfind(|it| is_trouble(it)));
+        let Some(last_trouble) = last_trouble.filter(|it| it.end().is_none_or(|end| end > start))
+        else {
+            return recovered - start;
+        };
+        if !self.entry.has(Feature::ObservedOutages) {
+            return recovered - start;
+        }
+
+        let end = last_trouble.end().unwrap_or(recovered).min(recovered);
+        if Liveness::of(last_trouble) != Liveness::Absent {
+            return end - start;
+        }
+        // An absence continues through an outage of Muster. If the first heartbeat after that outage
+        // was good, the cluster may have worked all along.
+        let first_chance = end - self.interval(cluster) - self.grace();
+        let own_outages = self.monitoring.outages.since(cluster.region(), first_chance);
+        let unobserved = own_outages.iter().map(|it| it.end.min(end) - it.start.max(start));
+        (end - start).saturating_sub(unobserved.sum())
     }
 }

@@ -1,13 +1,18 @@
 //! Regions in which no replica responds to the leader. Their clusters probably cannot send
 //! heartbeats either, so that time is an outage of the region, until a heartbeat from there arrives.
+//!
+//! With one replica in each region, the crash of a single replica disconnects its region. Muster
+//! tolerates that, so it is a warning. It pages only if the clusters of the region stay unheard.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use muster_log::{Disruption, GroupMemberState};
+use muster_log::{Disruption, GroupMemberState, IncidentKind, Severity};
 
-use crate::fleet::health::timeline::Outage;
-use crate::monitoring::Monitoring;
+use crate::fleet::Cluster;
+use crate::fleet::health::timeline::{Liveness, Outage};
+use crate::level::Feature;
+use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
 
 /// The longest time between the failure of a region and its report by the leader.
@@ -51,5 +56,42 @@ impl Monitoring {
         });
         self.disconnected_regions = regions.collect();
         self.excuse_disconnected_regions(now);
+    }
+}
+
+impl Monitor<'_> {
+    pub(super) fn disconnection_severity(&self, region: &str) -> Severity {
+        // A page lasts until the region is connected steadily, so that a flapping link pages once.
+        let open = self.incidents.find_open(IncidentKind::RegionDisconnected, region);
+        let has_paged = open.is_some_and(|incident| incident.severity() == Severity::Critical);
+        if !self.entry.has(Feature::ToleratedDisconnections)
+            || has_paged
+            || self.stays_unheard(region)
+        {
+            return Severity::Critical;
+        }
+        Severity::Warning
+    }
+
+    /// Whether no cluster of a disconnected region has been heard for about three minutes, although
+    /// a heartbeat was due.
+    fn stays_unheard(&self, region: &str) -> bool {
+        let now = self.entry.time;
+        let evaluator = self.evaluator();
+        let mut disconnections = self.monitoring.disconnected_regions.iter();
+        let Some(disconnection) = disconnections.find(|it| it.region == region) else {
+            return false;
+        };
+        if disconnection.is_heard || now - disconnection.since() < evaluator.confirmation_time() {
+            return false;
+        }
+
+        let is_expected = |cluster: &Cluster| {
+            cluster.has_sent_heartbeat()
+                && cluster.health.timeline().liveness() != Liveness::Absent
+                && evaluator.silenced_by(cluster, now).is_none()
+        };
+        let mut clusters = self.fleet.iter().map(|(_, cluster)| cluster);
+        clusters.any(|it| it.region() == region && is_expected(it) && evaluator.has_gap(it, now))
     }
 }

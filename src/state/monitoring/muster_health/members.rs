@@ -103,7 +103,7 @@ impl Monitor<'_> {
         let mut region_problems = Vec::new();
         for region in &regions {
             let event = Event::of_region(region, FleetEventKind::RegionDisconnected);
-            region_problems.push(event.with_severity(Severity::Critical));
+            region_problems.push(event.with_severity(self.disconnection_severity(region)));
         }
         let mut replica_problems = Vec::new();
         for member in &self.monitoring.members {

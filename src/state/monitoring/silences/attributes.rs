@@ -38,7 +38,7 @@ impl Evaluator<'_> {
             Some(end) if end > now => {
                 let name = &command.maintenance_name;
                 let new = immediate(name, &command.maintenance_reason, Some(end), true);
-                attributes.store_silence(new, now);
+                attributes.store_silence(new, self.entry);
             }
             Some(_) => self.end_maintenance(attributes, author),
             None => (),
@@ -46,7 +46,7 @@ impl Evaluator<'_> {
         match command.muted {
             Some(true) => {
                 let new = immediate("", &command.mute_reason, command.muted_until().known(), false);
-                attributes.store_silence(new, now);
+                attributes.store_silence(new, self.entry);
             }
             Some(false) => attributes.silences.retain(|it| !it.is_muted_attribute()),
             None => (),

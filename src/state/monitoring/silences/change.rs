@@ -146,7 +146,7 @@ impl<'a> CheckedChanges<'a> {
         }
 
         for id in &new.clusters {
-            self.attributes(id, change, state)?.store_silence(entry.clone(), state.time);
+            self.attributes(id, change, state)?.store_silence(entry.clone(), state.entry());
         }
         Ok(())
     }

@@ -13,20 +13,29 @@ use crate::events::{Details, Event, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::Silence;
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::{Evaluator, Monitor};
 use crate::texts::sanitized;
 use crate::{LogTime, limits};
 
+/// Whether a cluster can have only one of the two silences. Each author has their own silence of a
+/// name, so that nobody shortens that of a colleague. A mute without an end shortens nothing.
+fn replaces(new: &Silence, old: &Silence, entry: AppliedEntry) -> bool {
+    let is_own = old.may_belong_to(&new.author) || !entry.has(Feature::SilenceAuthors);
+    new.has_name_of(old) && (is_own || new.end().is_none())
+}
+
 impl Attributes {
     /// Adds a silence. If it replaces a running one, it keeps that start.
-    pub(super) fn store_silence(&mut self, mut new: Silence, now: LogTime) {
-        if let Some(old) = self.silences.iter_mut().find(|it| it.has_name_of(&new)) {
+    pub(super) fn store_silence(&mut self, mut new: Silence, entry: AppliedEntry) {
+        let now = entry.time;
+        if let Some(old) = self.silences.iter_mut().find(|old| replaces(&new, old, entry)) {
             if old.is_running(now) {
                 new = new.between(old.start(), new.lasts_until(), now);
             }
-            *old = new;
+            old.clone_from(&new);
+            self.silences.retain(|other| *other == new || !replaces(&new, other, entry));
             return;
         }
 
@@ -192,7 +201,7 @@ impl Monitor<'_> {
 
             for silence in silences_missing_from(old, &new.silences) {
                 let continues = silence.is_running(now)
-                    && new.silences.iter().any(|it| it.has_name_of(silence));
+                    && new.silences.iter().any(|it| replaces(it, silence, self.entry));
                 if !continues {
                     ended.entry(silence.name.clone()).or_default().insert(id);
                 }

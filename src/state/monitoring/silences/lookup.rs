@@ -26,11 +26,12 @@ pub fn find_meant<'a>(
     caller: &str,
 ) -> Vec<&'a Silence> {
     let all = || candidates.iter();
-    // Silences from before an upgrade can lack their author.
-    let may_be_own = |it: &Silence| it.author == caller || it.author.is_empty();
+    let may_be_own = |it: &Silence| it.may_belong_to(caller);
     // An immediate silence has several entries if its clusters have different ends or reasons.
-    let are_one =
-        |a: &Silence, b: &Silence| a.has_name_of(b) && a.is_immediate() == b.is_immediate();
+    let are_one = |a: &Silence, b: &Silence| {
+        let has_same_author = a.author == b.author || (may_be_own(a) && may_be_own(b));
+        a.has_name_of(b) && a.is_immediate() == b.is_immediate() && has_same_author
+    };
 
     match reference {
         Reference::Version(version) => {
@@ -47,8 +48,8 @@ pub fn find_meant<'a>(
             all().filter(|it| best.is_some_and(|best| are_one(it, best))).collect()
         }
         Reference::End => {
-            let own: Vec<_> = all().filter(|it| may_be_own(it)).collect();
-            let meant = all().filter(|it| own.is_empty() || own.iter().any(|own| are_one(it, own)));
+            let has_own = all().any(may_be_own);
+            let meant = all().filter(|it| may_be_own(it) || !has_own);
             meant.filter(|it| !it.name.is_empty()).collect()
         }
         Reference::Cluster | Reference::ClusterAsName => {

@@ -132,6 +132,7 @@ impl ScriptLine<'_> {
             end_us: seconds * 1_000_000,
             is_without_maintenance: self.values.contains_key("muting"),
             is_immediate: true,
+            author: self.text("author"),
             ..SilenceRecord::default()
         };
         muster_log::SilenceChange {
@@ -277,12 +278,12 @@ fn a_silent_cluster_is_lost_and_recovers() {
             1    ClusterRegistered: cluster a registered
             1    ClusterUpdated: cluster a updated: tier production
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
-            77   ClusterLate: cluster a is LATE: one heartbeat is missing
-            137  ClusterMissing: cluster a is MISSING: two heartbeats are missing [warning]
-            197  ClusterLost: cluster a is LOST: three heartbeats are missing [critical]
-            300  ClusterRecovered: cluster a is back after 4h58m: RECOVERING, was LOST [info]
+            77   ClusterLate: cluster a is unknown: one heartbeat is missing
+            137  ClusterMissing: cluster a is unknown: two heartbeats are missing [warning]
+            197  ClusterLost: cluster a is unknown: three heartbeats are missing [critical]
+            300  ClusterRecovered: cluster a is back after 4h58m: it is up again [info]
             300  ClusterVersionChanged: cluster a changed from version 2.11.5 to 2.11.6
-            375  ClusterLate: cluster a is LATE: one heartbeat is missing
+            375  ClusterLate: cluster a is unknown: one heartbeat is missing
         "#]],
     );
     assert_eq!(replica.state.fleet().get("a").unwrap().health.status, Status::Late);
@@ -316,18 +317,18 @@ fn problems_in_maintenance_are_notified_after_its_end() {
             10   MaintenanceStarted: maintenance upgrade of region=eu started for 4h00m
             10   MaintenanceStarted: maintenance unused of region=us started for 4h00m
             20   MaintenanceEnded: maintenance unused of region=us ended
-            77   ClusterLate: cluster a is LATE: one heartbeat is missing
-            77   ClusterLate: cluster b is LATE: one heartbeat is missing
-            137  ClusterMissing: cluster a is MISSING: two heartbeats are missing [maintenance]
-            137  ClusterMissing: cluster b is MISSING: two heartbeats are missing [maintenance]
-            197  ClusterLost: cluster a is LOST: three heartbeats are missing [maintenance]
-            197  ClusterLost: cluster b is LOST: three heartbeats are missing [maintenance]
+            77   ClusterLate: cluster a is unknown: one heartbeat is missing
+            77   ClusterLate: cluster b is unknown: one heartbeat is missing
+            137  ClusterMissing: cluster a is unknown: two heartbeats are missing [maintenance]
+            137  ClusterMissing: cluster b is unknown: two heartbeats are missing [maintenance]
+            197  ClusterLost: cluster a is unknown: three heartbeats are missing [maintenance]
+            197  ClusterLost: cluster b is unknown: three heartbeats are missing [maintenance]
             250  MaintenanceEnded: maintenance upgrade of region=eu ended
             300  MaintenanceEnded: maintenance of a ended
             317  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
-            317  ClusterLost: cluster a is LOST: 5 heartbeats are missing [warning]
+            317  ClusterLost: cluster a is unknown: 5 heartbeats are missing [warning]
             317  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
-            317  ClusterLost: cluster b is LOST: 5 heartbeats are missing [warning]
+            317  ClusterLost: cluster b is unknown: 5 heartbeats are missing [warning]
         "#]],
     );
 }
@@ -388,14 +389,15 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
             1    ClusterRegistered: cluster far registered
             2    ClusterFirstHeartbeat: cluster near sent the first heartbeat
             2    ClusterFirstHeartbeat: cluster far sent the first heartbeat
-            30   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused until one arrives [critical]
-            77   ClusterLate: cluster near is LATE: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d)
-            137  ClusterMissing: cluster near is MISSING: two heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
-            197  ClusterLost: cluster near is LOST: three heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
-            257  ClusterUnobserved: cluster far is unobserved: no heartbeat for 4h15m, in which it may not have reached Muster [warning]
+            30   RegionDisconnected: no replica in region us responds to the leader; this pages if its clusters stay unheard [warning]
+            77   ClusterLate: cluster near is unknown: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d)
+            77   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused until one arrives [critical]
+            137  ClusterMissing: cluster near is unknown: two heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
+            197  ClusterLost: cluster near is unknown: three heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
+            257  ClusterUnobserved: cluster far is unknown: no heartbeat for 4h15m, in which it may not have reached Muster [warning]
             400  RegionReconnected: region us is connected again after 6h10m [info]
             400  MemberUnreachable: replica d does not respond to the leader [warning]
-            475  ClusterLate: cluster far is LATE: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (d)
+            475  ClusterLate: cluster far is unknown: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (d)
         "#]],
     );
 }
@@ -420,10 +422,10 @@ fn the_agent_reports_problems_of_its_cluster() {
             0    LicenseChanged: license changed
             1    ClusterRegistered: cluster a registered
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
-            4    ClusterLate: cluster a is LATE: the agent runs, but reports: down
+            4    ClusterLate: cluster a is down: pachd; the agent runs, but reports: down
             6    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down
             7    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down [warning]
-            8    ClusterRecovered: cluster a is back after 4m00s: RECOVERING, was MISSING
+            8    ClusterRecovered: cluster a is back after 4m00s: it is up again
         "#]],
     );
 }

@@ -116,8 +116,14 @@ pub(crate) fn set(
         compat::rehearse_set(run, request, &plan)?
     };
 
+    let is_kept =
+        |it: &Silence| !it.is_immediate() || (!request.update && !it.may_belong_to(sender.name));
     let starts_beside = plan.stored().any(Silence::is_immediate);
-    if starts_beside && named.iter().any(|it| !it.is_immediate()) {
+    if let Some(renamed) = plan.stored().find(|it| it.shown_name() != request.name) {
+        let name = &renamed.name;
+        run.warnings
+            .push(format!("a colleague's silence has that name, so yours is named {name:?}"));
+    } else if starts_beside && named.iter().any(is_kept) {
         let text = "another silence has the same name, and stays unchanged";
         run.warnings.push(text.to_owned());
     }
