@@ -43,8 +43,9 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
         assert!(shown.lines().any(|line| line.starts_with(row)), "{row}:\n{shown}");
     }
     assert!(shown.contains("no acknowledged write was lost\n"), "{shown}");
-    for state in ["LATE", "MISSING", "LOST"] {
-        assert!(shown.contains(&format!("is {state}")), "{state}:\n{shown}");
+    assert!(shown.contains("is unknown: one heartbeat is missing"), "{shown}");
+    for state in ["LATE", "MISSING", "LOST", "RECOVERING"] {
+        assert!(!shown.contains(state), "{state}:\n{shown}");
     }
     assert!(!shown.contains("ClusterRestarting"), "{shown}");
     let mut rest = shown.as_str();

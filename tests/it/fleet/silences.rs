@@ -341,7 +341,7 @@ async fn a_terminal_asks_only_if_silenced_time_is_removed() {
     let before = first.silences();
 
     for command in [
-        "create a --for 30m",
+        "update a --for 30m",
         "create move b c --at 2099-02-02T22:00 --for 4h",
         "update move --remove-cluster c",
         "update c --for 1h",

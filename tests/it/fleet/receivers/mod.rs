@@ -136,7 +136,7 @@ async fn a_sample_a_loss_and_its_end_reach_slack_teams_and_pagerduty() {
         wait_for(service, "payroll", 1);
     }
     for text in [slack::shown(&slack.accepted()[1]), teams::shown(&teams.accepted()[1])] {
-        for part in ["cluster payroll is LOST", "team=data", "grpc://cluster", "Next step"] {
+        for part in ["cluster payroll is unknown", "team=data", "grpc://cluster", "Next step"] {
             assert!(text.contains(part), "{text}");
         }
     }
