@@ -66,6 +66,21 @@ pub(crate) fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
     gaps
 }
 
+/// The principals of a policy that get no roles, because the provider spells them differently.
+pub(crate) fn spelling_gaps(state: &State, policy: &Policy) -> Vec<String> {
+    let principals = policy.definition.principals.iter();
+    principals.filter_map(|it| spelling_warning(state, &policy.definition.name, it)).collect()
+}
+
+pub(crate) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
+    let users = state.management().users();
+    let other = users
+        .other_spelling(user)
+        .map(str::to_owned)
+        .or_else(|| users.other_spelling_of_group(user))?;
+    Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
+}
+
 fn no_match(subject: &str, selector: &str, regions: &[String]) -> String {
     let ClusterChoice { ids, labels } = ClusterChoice::of(selector);
     let mut conditions = Vec::new();

@@ -53,6 +53,11 @@ impl Links {
         Links(origin.filter(|origin| origin.len() <= ORIGIN_BYTES_MAX))
     }
 
+    /// The start page of the console.
+    pub fn console(&self) -> Option<String> {
+        Some(format!("{}/console", self.0.as_ref()?))
+    }
+
     /// The link to an incident. At feature level 2, incidents have the ID 0 and are not stored, so
     /// the console cannot show them.
     pub(super) fn incident(&self, incident: &Incident) -> Option<String> {

@@ -193,6 +193,8 @@ pub enum Feature {
     ConfirmedConditions,
     /// Incidents record their relapses, and whether their trouble is intermittent.
     RecordedRelapses,
+    /// The report of an agent has the address at which users reach its cluster.
+    ReportedUserAddresses,
 }
 
 impl Feature {
@@ -266,7 +268,8 @@ impl Feature {
             | Self::ToleratedDisconnections
             | Self::ObservedOutages
             | Self::ConfirmedConditions
-            | Self::RecordedRelapses => 11,
+            | Self::RecordedRelapses
+            | Self::ReportedUserAddresses => 11,
         }
     }
 }

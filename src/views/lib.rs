@@ -18,4 +18,5 @@ pub mod silences;
 pub mod similar;
 pub mod upgrade;
 pub mod urgency;
+pub mod user_address;
 pub mod users;

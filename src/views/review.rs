@@ -54,7 +54,12 @@ pub fn gap_name(gap: &AccessGap) -> &'static str {
     }
 }
 
-/// None if the report is complete. `first` is its first page.
+/// Whether the answer lacks neither a cluster nor a requested name. `first` is its first page.
+pub fn is_complete(first: &ListAccessResponse) -> bool {
+    first.incomplete == 0 && first.warnings.is_empty()
+}
+
+/// None if no cluster is missing. `first` is its first page.
 pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
     let ListAccessResponse { incomplete, clusters, .. } = first;
     if *incomplete == 0 {
@@ -106,6 +111,10 @@ pub fn csv_start(first: &ListAccessResponse) -> String {
     ]);
     if first.clusters == 0 {
         let findings = vec!["no cluster matches".to_owned()];
+        text.push_str(&csv_line(&AccessRow { findings, ..Default::default() }));
+    }
+    for warning in &first.warnings {
+        let findings = vec![format!("incomplete (unknown-name): {warning}")];
         text.push_str(&csv_line(&AccessRow { findings, ..Default::default() }));
     }
     for gap in &first.gaps {

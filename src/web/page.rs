@@ -36,6 +36,8 @@ pub(super) struct Message<'a> {
     pub(super) has_mark: bool,
     /// The error number, which is also in the log.
     pub(super) reference: Option<&'a str>,
+    /// Where the user can start a new sign-in.
+    pub(super) console_url: Option<&'a str>,
 }
 
 impl<'a> Message<'a> {
@@ -45,7 +47,7 @@ impl<'a> Message<'a> {
         text: &'a str,
         action: &'a str,
     ) -> Message<'a> {
-        Message { status, title, text, action, has_mark: false, reference: None }
+        Message { status, title, text, action, has_mark: false, reference: None, console_url: None }
     }
 
     pub(super) fn response(&self) -> HttpResponse {

@@ -154,6 +154,7 @@ pub struct Manager {
     /// What the login probe has found.
     issuer_problem: SharedProblem,
     settings_problem: SharedProblem,
+    user_address: Option<String>,
     enrolls_itself: bool,
     /// None in simulations, which have no TLS.
     ca_follower: Option<CaFollower>,
@@ -188,6 +189,7 @@ impl Manager {
             instance: String::new(),
             issuer_problem: SharedProblem::default(),
             settings_problem: SharedProblem::default(),
+            user_address: None,
             enrolls_itself: false,
             ca_follower: None,
             access_reporter: None,
@@ -231,6 +233,7 @@ impl Manager {
         Ok(Manager {
             instance: entropy::uuid(),
             settings_problem: options.settings_problem.clone(),
+            user_address: options.probes.url.as_ref().map(ToString::to_string),
             enrolls_itself: options.enrolls_itself,
             issuer_problem: options.probes.issuer_problem.clone(),
             ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),

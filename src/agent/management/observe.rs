@@ -21,6 +21,7 @@ impl Manager {
             }
         });
         observation.agent_instance.clone_from(&self.instance);
+        observation.user_address = self.user_address.clone().unwrap_or_default();
         observation.enrolls_itself = self.enrolls_itself;
         observation.ca_revision = self.ca_follower.as_ref().map(|it| it.trust.revision());
         observation.settings_problem =

@@ -13,8 +13,14 @@ use muster_state::auth::user_name::UserName;
 use muster_state::directory::coverage::GapKind;
 use muster_state::identity::accounts::AccountRef;
 use muster_views::shell::quote;
+use muster_views::user_address::{needs_repair, repair_command};
+use url::Url;
 
 use super::{Facts, advice, clusters};
+use crate::services::license::reachable_address;
+
+const PACHCTL_REDIRECT: &str = "http://localhost:30657/authorization-code/callback";
+const PACHCTL_LOGIN_PORT: u16 = 30657;
 
 pub(super) fn license(Facts { state, group, .. }: &Facts) -> Vec<DoctorFinding> {
     let seconds_left = group.health.as_ref().and_then(|health| health.license_seconds_left);
@@ -97,18 +103,59 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     if uses_own_provider && let Some(finding) = outdated_redirect(login, config) {
         return vec![DoctorFinding { added_in: Release::V0_6.to_string(), ..finding }];
     }
-    if !uses_own_provider || state.identity().connectors().for_people().next().is_some() {
-        return Vec::new();
+    let mut findings = Vec::from_iter(default_redirect(login, config));
+    if uses_own_provider && state.identity().connectors().for_people().next().is_none() {
+        findings.insert(0, missing_connector(config));
     }
+    findings
+}
+
+fn missing_connector(config: &Config) -> DoctorFinding {
     let text = "There is no connector, so nobody can log in.";
     if config.environment.identity.connectors.is_some() {
-        return vec![advice(
+        return advice(
             text,
             "Add a connector to IDP_CONNECTORS (in Helm, identity.connectors).",
             "",
-        )];
+        );
     }
-    vec![advice(text, "Add your identity provider.", "muster connector create --config FILE")]
+    advice(text, "Add your identity provider.", "muster connector create --config FILE")
+}
+
+/// `pachctl auth activate` stores the redirect URI of a cluster, at which Muster does not listen.
+fn default_redirect(login: &OidcConfig, config: &Config) -> Option<DoctorFinding> {
+    let port = config.login_listen.address.port();
+    if login.redirect_uri != PACHCTL_REDIRECT || port == PACHCTL_LOGIN_PORT {
+        return None;
+    }
+
+    let mut uri = Url::parse(&login.issuer).ok()?;
+    uri.set_port(Some(port)).ok()?;
+    uri.set_path("/authorization-code/callback");
+    let finding = advice(
+        "Logins to Muster end at localhost:30657, which is pachctl's default for a cluster.",
+        "Set the address at which browsers reach Muster's login port.",
+        &format!("muster auth activate --enterprise --redirect {}", quote(uri.as_str())),
+    );
+    Some(DoctorFinding { added_in: Release::V0_11.to_string(), ..finding })
+}
+
+pub(super) fn user_addresses(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let issuer = state.auth().configuration().map_or("", |login| &login.issuer);
+    let unreachable = state.fleet().iter().filter(|(id, cluster)| {
+        !cluster.enterprise_server
+            && needs_repair(&reachable_address(state, id, cluster), cluster.address(), issuer)
+    });
+    let ids: Vec<String> = unreachable.map(|(id, _)| id.to_owned()).collect();
+    let Some(first) = ids.first() else { return Vec::new() };
+    vec![advice(
+        &format!(
+            "Users get no command to connect to {}. The user address is invalid or local, such as localhost:30650.",
+            clusters(&ids)
+        ),
+        "Give the agent --url, or set the address at which users reach the cluster.",
+        &repair_command(first),
+    )]
 }
 
 /// A new issuer moves the logins of clusters, but not the redirect of Muster's own login.

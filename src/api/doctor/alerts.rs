@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use muster_base::release::Release;
 use muster_log::{FleetEventKind, ReceiverKind};
 use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::Summary;
@@ -15,6 +16,7 @@ use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::Incident;
 use muster_state::notifications::Route;
 use muster_views::group_health::findings;
+use muster_views::shell::quote;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 use crate::coverage;
@@ -94,7 +96,14 @@ pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let policies = state.management().policies().iter();
     let of_policies =
         policies.filter_map(|it| finding(coverage::policy_gaps(state, it), "muster policy list"));
-    of_receivers.chain(of_policies).take(FINDINGS_MAX).collect()
+    let of_spellings = state.management().policies().iter().flat_map(|policy| {
+        let command = format!("muster policy describe {}", quote(&policy.definition.name));
+        coverage::spelling_gaps(state, policy).into_iter().map(move |gap| DoctorFinding {
+            added_in: Release::V0_11.to_string(),
+            ..advice(&format!("The name {gap}."), "Write the name as the provider does.", &command)
+        })
+    });
+    of_receivers.chain(of_policies).chain(of_spellings).take(FINDINGS_MAX).collect()
 }
 
 pub(super) fn sentence(mut text: String) -> String {

@@ -128,6 +128,14 @@ const CHECKS: &[Check] = &[
         find: access::enrollments,
     },
     Check {
+        name: "user_addresses",
+        subject: "Addresses for users",
+        passed_text: "No invalid or local address was found",
+        goal: "No cluster has a user address that is invalid, or local to each user's machine",
+        added_in: Some(Release::V0_11),
+        find: access::user_addresses,
+    },
+    Check {
         name: "directories",
         subject: "Directory synchronization",
         passed_text: "No problem was found",

@@ -18,8 +18,10 @@ use muster_pachyderm::license_v2::{
 };
 use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
+use muster_state::State;
 use muster_state::fleet::{Cluster, Fleet};
 use muster_types::heartbeat_metadata;
+use muster_views::user_address::is_public;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
@@ -222,6 +224,20 @@ pub(super) fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
             cluster.user_address().to_owned()
         },
         enterprise_server: cluster.enterprise_server,
+    }
+}
+
+/// The address for users. Pachyderm's chart registers `localhost` for every cluster, so the URL of
+/// the agent replaces an address that users elsewhere cannot use.
+pub(crate) fn reachable_address(state: &State, id: &str, cluster: &Cluster) -> String {
+    let registered = user_cluster(id, cluster).address;
+    let observation =
+        state.management().clusters().report(id).and_then(|it| it.observation.as_ref());
+    match observation {
+        Some(agent) if !is_public(&registered) && is_public(&agent.user_address) => {
+            agent.user_address.clone()
+        }
+        _ => registered,
     }
 }
 

@@ -89,7 +89,7 @@ impl Address {
     pub fn is_local(&self) -> bool {
         let Address::Tcp { host, .. } = self else { return true };
         let is_local_ip = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-        host == "localhost" || host.parse().is_ok_and(is_local_ip)
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local_ip)
     }
 
     /// The URI for an HTTP/2 client: `http://…`, `https://…` or `unix:…`.

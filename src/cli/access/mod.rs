@@ -14,6 +14,7 @@ use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
 use muster_text::go_duration;
 use muster_views::management::{end_text, resource_text};
+use muster_views::own_access;
 use serde::Serialize;
 
 use self::review::ReviewFormat;
@@ -55,7 +56,7 @@ pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), 
         Some(access) if query.output == ReviewFormat::Json => {
             output::data(&output::json_text(own::json(&access)))
         }
-        Some(access) => output::data(&own::text(&access)),
+        Some(access) => output::data(&own::text(&access, server.address.is_local())),
         None => query.run(server, invocation).await.map_err(with_hint_of_own_clusters),
     }
 }
@@ -70,7 +71,7 @@ fn with_hint_of_own_clusters(failure: Failure) -> Failure {
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Query {
-    /// E-mail address of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
+    /// E-mail address or login name of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
     principal: Option<String>,
     #[arg(long = "user", alias = "principal", value_name = "PRINCIPAL", hide = true, conflicts_with_all = ["principal", "all"])]
     flagged_principal: Option<String>,
@@ -128,7 +129,7 @@ impl Query {
         let response =
             server.call(server.management().get_own_access(GetOwnAccessRequest {})).await;
         let access = match response {
-            Ok(access) => access,
+            Ok(access) => own_access::complete(access),
             // The server is of an earlier release, or its auth is off.
             Err(status) if !self.mine && status.code() == tonic::Code::Unimplemented => {
                 return Ok(None);

@@ -1,29 +1,36 @@
 //! `muster access show` without a name: the clusters of the caller.
 
-use muster_proto::v1::{GetOwnAccessResponse, OwnCluster, OwnRole};
+use muster_proto::v1::{FoldedRole, GetOwnAccessResponse, Liveness, OwnCluster, OwnRole};
 use muster_views::fleet::liveness_name;
 use muster_views::own_access::{
-    DELAY, OUTDATED, UNREPORTED, advice_without_roles, connect_command, state_text, through_text,
-    web_link,
+    ClusterRow, DELAY, NO_ADDRESS, OUTDATED, advice_without_roles, has_own_role, other_rows,
+    resources_text, state_text, through_text,
 };
+use muster_views::user_address::UserAddress;
 use serde::Serialize;
 
 use super::{or_dash, properties, table};
 use crate::cluster::json::time_json;
 use crate::format::relative_time::whole_seconds;
 
-pub(super) fn text(access: &GetOwnAccessResponse) -> String {
+/// `is_local` says whether the user is at the machine of Muster.
+pub(super) fn text(access: &GetOwnAccessResponse, is_local: bool) -> String {
     let user = [("name", access.principal.clone()), ("groups", or_dash(&access.groups.join(", ")))];
     let mut parts = vec![properties(&user)];
-    if access.clusters.is_empty() {
+    let own: Vec<_> = access.clusters.iter().filter(|it| has_own_role(it)).collect();
+    if own.is_empty() {
         parts.push(format!("{}\n", advice_without_roles(access)));
     }
-    parts.extend(access.clusters.iter().map(cluster_text));
+    parts.extend(own.into_iter().map(|cluster| cluster_text(cluster, is_local)));
 
-    if !access.unreported.is_empty() {
-        let rows: Vec<_> =
-            access.unreported.iter().map(|it| [it.id.clone(), it.address.clone()]).collect();
-        parts.push(format!("{UNREPORTED}\n{}", table(["CLUSTER", "ADDRESS"], &rows)));
+    let row = |it: ClusterRow| {
+        let state = or_dash(it.liveness.map_or("", liveness_name));
+        let command = connect_text(UserAddress::offered(&it.address, is_local).as_ref());
+        [it.id, state, it.access, command]
+    };
+    let rows: Vec<_> = other_rows(access).into_iter().map(row).collect();
+    if !rows.is_empty() {
+        parts.push(table(["CLUSTER", "STATE", "ACCESS", "CONNECT"], &rows));
     }
     if access.omitted > 0 {
         parts.push(format!("{} more do not fit into this list.\n", access.omitted));
@@ -32,38 +39,41 @@ pub(super) fn text(access: &GetOwnAccessResponse) -> String {
     parts.join("\n")
 }
 
-fn cluster_text(cluster: &OwnCluster) -> String {
+fn connect_text(address: Option<&UserAddress>) -> String {
+    address.map_or_else(|| NO_ADDRESS.to_owned(), UserAddress::command)
+}
+
+fn cluster_text(cluster: &OwnCluster, is_local: bool) -> String {
+    let address = UserAddress::offered(&cluster.address, is_local);
     let since = whole_seconds(cluster.since.as_ref());
-    let mut lines = vec![
-        ("cluster", cluster.id.clone()),
-        ("state", format!("{} since {since}", liveness_name(cluster.liveness()))),
-    ];
+    let mut lines =
+        vec![("cluster", cluster.id.clone()), ("connect", connect_text(address.as_ref()))];
+    lines.extend(address.and_then(|it| it.link()).map(|link| ("link", link)));
+    lines.push(("state", format!("{} since {since}", liveness_name(cluster.liveness()))));
+
     if let Some(end) = &cluster.maintenance_end {
         lines.push(("maintenance", format!("until {}", whole_seconds(Some(end)))));
     }
-    if let Some(start) = &cluster.next_maintenance_start {
-        let end = whole_seconds(cluster.next_maintenance_end.as_ref());
-        lines.push(("next maintenance", format!("{} to {end}", whole_seconds(Some(start)))));
+    for planned in &cluster.planned_maintenances {
+        let [start, end] = [&planned.start, &planned.end].map(|time| whole_seconds(time.as_ref()));
+        lines.push(("planned maintenance", format!("{start} to {end}")));
     }
 
-    lines.extend(cluster.roles.iter().map(|role| ("role", role_text(role))));
-    if cluster.omitted_roles > 0 {
-        lines.push(("further roles", cluster.omitted_roles.to_string()));
-    }
+    lines.extend(cluster.folded_roles.iter().filter_map(role_text).map(|text| ("role", text)));
     if cluster.is_outdated {
         lines.push(("note", OUTDATED.to_owned()));
     }
-    lines.extend(web_link(&cluster.address).map(|link| ("link", link)));
-    lines.push(("connect", connect_command(&cluster.address)));
     properties(&lines)
 }
 
-fn role_text(role: &OwnRole) -> String {
-    let mut parts = vec![format!("{} on the {}", role.role, role.resource), through_text(role)];
+fn role_text(folded: &FoldedRole) -> Option<String> {
+    let role = folded.role.as_ref()?;
+    let mut parts =
+        vec![format!("{} on {}", role.role, resources_text(folded)), through_text(role)];
     parts.extend(role.ends_at.map(|end| format!("until {}", whole_seconds(Some(&end)))));
     parts.push(state_text(role).to_owned());
     parts.retain(|part| !part.is_empty());
-    parts.join(", ")
+    Some(parts.join(", "))
 }
 
 #[derive(Serialize)]
@@ -73,6 +83,14 @@ pub(super) struct OwnAccessJson<'a> {
     clusters: Vec<ClusterJson<'a>>,
     unreported: Vec<UnreportedJson<'a>>,
     omitted: u64,
+    others: Vec<OtherJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct OtherJson<'a> {
+    id: &'a str,
+    address: &'a str,
+    liveness: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -107,12 +125,18 @@ struct UnreportedJson<'a> {
 pub(super) fn json(access: &GetOwnAccessResponse) -> OwnAccessJson<'_> {
     let unreported =
         access.unreported.iter().map(|it| UnreportedJson { id: &it.id, address: &it.address });
+    let others = access.others.iter().map(|it| OtherJson {
+        id: &it.id,
+        address: &it.address,
+        liveness: (it.liveness() != Liveness::Unspecified).then(|| liveness_name(it.liveness())),
+    });
     OwnAccessJson {
         principal: &access.principal,
         groups: &access.groups,
         clusters: access.clusters.iter().map(cluster_json).collect(),
         unreported: unreported.collect(),
         omitted: access.omitted,
+        others: others.collect(),
     }
 }
 

@@ -8,8 +8,9 @@ use muster_proto::v1::{
     RefreshAccessRequest,
 };
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
+use muster_text::escape::escape_line;
 use muster_views::review::{
-    csv_line, csv_start, gap_name, incomplete_text, source_text, token_expiry,
+    csv_line, csv_start, gap_name, incomplete_text, is_complete, source_text, token_expiry,
 };
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -80,6 +81,10 @@ pub(super) async fn print(
     let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
     if page.clusters == 0 && is_filtered && !request.with_muster {
         return Err(Failure::new("no cluster matches the filter").hint("muster cluster list"));
+    }
+
+    for warning in &page.warnings {
+        output::write_stderr_line(&format!("warning: {}", escape_line(warning)));
     }
 
     let first = ListAccessResponse { rows: Vec::new(), ..page.clone() };
@@ -248,7 +253,7 @@ fn gaps_json(first: &ListAccessResponse) -> Vec<GapJson<'_>> {
 fn json_start(first: &ListAccessResponse) -> String {
     let fields = [
         ("clusters", output::to_json(first.clusters)),
-        ("complete", output::to_json(first.incomplete == 0)),
+        ("complete", output::to_json(is_complete(first))),
         ("oldest_read_at", output::to_json(time_json(first.oldest_read_at.as_ref()))),
         ("gaps", output::to_json(gaps_json(first))),
     ];
@@ -297,7 +302,7 @@ impl ReportedRoles {
     /// Adds the field `reported` to an object. It is null if the report cannot be read.
     pub(crate) fn added_to<T>(&self, object: T) -> WithReportedJson<'_, T> {
         let reported = self.0.as_ref().map(|all| ReportedJson {
-            complete: all.incomplete == 0,
+            complete: is_complete(all),
             gaps: gaps_json(all),
             rows: all.rows.iter().map(row_json).collect(),
         });

@@ -12,6 +12,7 @@ use muster_proto::v1::{
     DescribeUserRequest, ListAccessRequest, ListUsersRequest, ListUsersResponse,
     ReleaseFromLockRequest,
 };
+use muster_state::auth::user_name::UserName;
 use muster_views::shell::quote;
 use serde::Serialize;
 use tonic::{Code, Status};
@@ -194,6 +195,10 @@ impl Release {
             "roles that are bound to an e-mail address also apply to its new owner: check them \
              with muster access describe",
         );
+        output::write_stderr_line(&format!(
+            "if the new owner is asked for a one-time code of the earlier one, run: muster user reset-totp {}",
+            quote(UserName::without_prefix(&self.user))
+        ));
         ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
         self.remote.output.print(
             || format!("{released} is released; its earlier owner stays locked as {}\n", lock.user),

@@ -103,11 +103,14 @@ impl Agents<'_> {
         locks_revision: u64,
         secret: ClientSecret,
     ) -> ClusterObservation {
-        let record = ClusterObservation {
+        let mut record = ClusterObservation {
             locks: locks_revision,
             has_wrong_client_secret: secret == ClientSecret::Wrong,
             ..observation_record(observation)
         };
+        if self.entry.has(Feature::ReportedUserAddresses) {
+            record.user_address = stored_form(&observation.user_address);
+        }
         if !self.entry.has(Feature::AgentSettings) {
             return observation_at_level_5(record, self.entry);
         }

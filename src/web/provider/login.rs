@@ -445,9 +445,13 @@ impl ProviderRequest {
     /// this replica's state.
     fn invalid_login_response(&self) -> HttpResponse {
         let query = self.query();
+        let server = self.context();
+        let console = server.reader.with_local(|state| server.notifications.links(state).console());
+        let response =
+            Message { console_url: console.as_deref(), ..pages::LOGIN_INVALID }.response();
         match cookies::find_login(self.http.headers(), self.view.issuer(), query.get("state")) {
-            Some(_) => mark_as_stale(pages::LOGIN_INVALID.response()),
-            None => pages::LOGIN_INVALID.response(),
+            Some(_) => mark_as_stale(response),
+            None => response,
         }
     }
 

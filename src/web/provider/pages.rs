@@ -98,7 +98,8 @@ pub(super) const LOGIN_INVALID: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,
     "This sign-in is no longer valid",
     "The sign-in took too long, was already completed, or was started in another browser.",
-    START_AGAIN,
+    "Start again from your application or terminal. If you have scanned a key and entered no code \
+     yet, delete that entry in your authenticator app: you will get a new key.",
 );
 pub(super) const CROSS_SITE: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,

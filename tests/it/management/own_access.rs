@@ -24,6 +24,8 @@ async fn two_users_see_their_own_clusters_and_nothing_of_each_other() {
     admin.ok("access list --managed --refresh");
     agent.kill();
     admin.ok("policy create hidden2 --cluster payroll --user ann@x.example --role debugger --yes");
+    admin.ok("silence create hidden3 payroll --at 2099-01-30T22:00 --for 1h");
+    admin.ok("silence create hidden4 payroll --at 2099-03-01T00:00 --for 48h");
     admin.ok("silence create hidden payroll --at 2099-01-31T22:00 --for 1h --reason hidden");
 
     let client = admin.replicas.client(0);
@@ -41,14 +43,50 @@ async fn two_users_see_their_own_clusters_and_nothing_of_each_other() {
         "repoReader on the cluster, through group:hr, until 2098-06-1",
         "debugger on the cluster, given to you, not applied yet",
         "2099-01-31T22:00:00Z to 2099-01-31T23:00:00Z",
-        "pachctl connect",
+        "2099-03-01T00:00:00Z to 2099-03-03T00:00:00Z",
+        "pachctl connect grpc://plain.example:30650",
     ];
-    check("ann@x.example", &of_ann, &["bob", "search"]).await;
-    check("bob@x.example", &["projectOwner on the project default"], &["ann@", "payroll"]).await;
-    check("new@x.example", &["Tell an administrator", "sign in again"], &["payroll", "search"])
-        .await;
+    check("ann@x.example", &of_ann, &["bob", "projectOwner"]).await;
+    check(
+        "bob@x.example",
+        &["projectOwner on the project default"],
+        &["ann@", "repoReader", "2099"],
+    )
+    .await;
+    check("new@x.example", &["tell an administrator", "payroll", "search"], &["repoReader"]).await;
     assert!(admin.run("access show new@x.example").err.contains("muster access show --mine"));
 
     use_token(&admin.cli, ROOT_TOKEN);
     assert!(admin.run("access show").out.contains("user:bob@x.example"), "a reviewer's script");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_name_causes_a_warning_in_every_format() {
+    let admin = Administrator::start().await;
+    let (_payroll, _agent) = admin.manage("payroll", 11, "").await;
+    admin.ok("policy create hr --cluster payroll --group hr --role repoReader --yes");
+    admin.ok("access list --refresh");
+
+    for (name, warning) in
+        [("hr", "write group:hr"), ("joan", "nobody named"), ("group:rh", "nobody named")]
+    {
+        for format in ["table", "csv", "json", "name"] {
+            let shown = admin.run(&format!("access show {name} -o {format}"));
+            assert!(shown.code == 0 && shown.err.contains(warning), "{name} {format}: {shown:?}");
+            assert!(!shown.out.contains(r#""complete": true"#), "{shown:?}");
+        }
+    }
+    assert_eq!(admin.run("access show group:hr -o csv").err, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_a_local_user_address_with_its_repair() {
+    let admin = Administrator::start().await;
+    admin.ok("license add-cluster --id chart --address grpc://pachd.example:30650");
+    admin.ok("license update-cluster --id chart --user-address grpc://localhost:30650");
+    let repair = "license update-cluster --id=chart --user-address grpcs://";
+    assert!(admin.run("doctor").out.contains(repair));
+
+    admin.ok(&format!("{repair}chart.example:443"));
+    assert!(!admin.run("doctor").out.contains(repair));
 }

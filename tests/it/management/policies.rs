@@ -119,6 +119,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         projectWriter   project default  b         allClusterUsers  a direct grant
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
+        2| warning: Muster knows nobody named "ann@x.example", so this answer may lack the roles of whom you mean
         $ policy create readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers
         selector:    team=data -> team=web

@@ -15,8 +15,9 @@ use muster_state::management::policies::{Policy, check_principal};
 use tonic::Status;
 
 use super::View;
-use super::locks::{lock_message, with_prefix};
-use super::policies::spelling_warning;
+use super::locks::lock_message;
+use super::names::{ResolvedName, resolve};
+use crate::coverage::spelling_warning;
 use crate::services::fleet::Query;
 
 const LEFTOVERS_MAX: usize = 1000;
@@ -25,11 +26,10 @@ pub(super) fn of_principal(
     view: &View<'_>,
     request: &GetAccessRequest,
 ) -> Result<GetAccessResponse, Status> {
-    let principal = match request.principal.as_str() {
-        "" => return Err(required("GetAccessRequest", "principal")),
-        ALL_CLUSTER_USERS => ALL_CLUSTER_USERS.to_owned(),
-        name => with_prefix(name),
-    };
+    if request.principal.is_empty() {
+        return Err(required("GetAccessRequest", "principal"));
+    }
+    let ResolvedName { principal, warning, .. } = resolve(view, &request.principal);
     check_principal(&principal).map_err(CallError::Rejected)?;
     let query = Query::new(request.filter.as_ref(), "")?;
     let management = view.state.management();
@@ -62,6 +62,7 @@ pub(super) fn of_principal(
     };
     let grants = management.policies().iter().filter_map(grant).collect();
     Ok(GetAccessResponse {
+        warnings: warning.into_iter().chain(spelling_warnings(view.state, &principal)).collect(),
         leftovers: leftovers(view, &query, |name| applies(&name)),
         lock: management.locks().of_address(&principal).next().map(lock_message),
         principal,
@@ -122,11 +123,16 @@ fn leftovers(
 }
 
 /// The policies that name the user in a spelling without effect.
-pub(super) fn warnings(state: &State, access: &GetAccessResponse) -> Vec<String> {
+fn spelling_warnings(state: &State, principal: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     for policy in state.management().policies().iter().map(|it| &it.definition) {
-        let own = policy.principals.iter().filter(|it| it.eq_ignore_ascii_case(&access.principal));
+        let own = policy.principals.iter().filter(|it| it.eq_ignore_ascii_case(principal));
         warnings.extend(own.filter_map(|user| spelling_warning(state, &policy.name, user)));
     }
     warnings
+}
+
+/// Clients print the warnings of a response's metadata.
+pub(super) fn warnings(_: &State, access: &GetAccessResponse) -> Vec<String> {
+    access.warnings.clone()
 }

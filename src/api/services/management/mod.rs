@@ -8,6 +8,7 @@ mod clusters;
 pub(crate) mod directories;
 mod enrollment;
 mod locks;
+mod names;
 mod plan;
 mod policies;
 mod review;

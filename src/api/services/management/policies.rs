@@ -21,7 +21,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::coverage::policy_gaps;
+use crate::coverage::{policy_gaps, spelling_gaps, spelling_warning};
 use crate::dry_run::DryRun;
 use crate::{conditions, repetition};
 
@@ -122,15 +122,6 @@ pub(super) fn hidden_ends(_: &State, listed: &ListPoliciesResponse) -> Vec<Strin
         )
     };
     policies.filter(|policy| policy.end.is_some()).map(warning).collect()
-}
-
-pub(super) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
-    let users = state.management().users();
-    let other = users
-        .other_spelling(user)
-        .map(str::to_owned)
-        .or_else(|| users.other_spelling_of_group(user))?;
-    Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
 }
 
 pub(super) async fn remove(
@@ -241,7 +232,7 @@ pub(super) fn list(
         warnings: if request.definitions_only {
             Vec::new()
         } else {
-            policy_gaps(view.state, policy)
+            [policy_gaps(view.state, policy), spelling_gaps(view.state, policy)].concat()
         },
         clusters: sample(),
         pending: sample(),

@@ -123,9 +123,7 @@ pub(super) fn describe(
     if !person.is_known {
         if let Some(lock) = lock {
             person.accounts.clone_from(&lock.accounts);
-        } else if job_rule.is_empty()
-            && !UserName::of_principal(&name).is_some_and(|it| review::is_named(view, &it))
-        {
+        } else if job_rule.is_empty() && !review::is_named(view, &name) {
             return Err(Status::not_found(
                 "Muster knows no login of this user, and no role is assigned to them",
             ));
@@ -156,7 +154,7 @@ fn job_rule(view: &View<'_>, name: &str) -> Option<Vec<String>> {
 }
 
 /// One spelling of each address, the one with the last login first.
-fn principals(state: &State, person: &User) -> Vec<String> {
+pub(super) fn principals(state: &State, person: &User) -> Vec<String> {
     let last_login = |name: &String| {
         let spellings = state.management().users().spellings(name);
         spellings.into_iter().find(|known| known.user == *name).map(|known| known.seen_us)

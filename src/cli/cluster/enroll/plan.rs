@@ -10,6 +10,7 @@ use muster_proto::v1::{
 };
 use muster_views::enrollment::console_client;
 use muster_views::fleet::is_managed;
+use muster_views::user_address::{needs_repair, repair_command};
 use tonic::Code;
 
 use super::Enrollment;
@@ -126,6 +127,11 @@ impl Enrollment<'_> {
         let license_server = plan.facts.license.is_some().then(|| self.server_address());
         let issuer = (!self.args.login.no_login).then_some(found.issuer.as_str());
         plan.warnings.extend(single_replica::warnings(&self.server, license_server, issuer).await);
+        plan.warnings.extend(self.user_address_warning(
+            &plan.request,
+            registered.as_ref(),
+            &found.issuer,
+        ));
         if !self.args.login.no_login {
             self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
         }
@@ -174,6 +180,26 @@ impl Enrollment<'_> {
         if self.args.pachd_user_address.is_none() {
             request.user_address.clear();
         }
+    }
+
+    fn user_address_warning(
+        &self,
+        request: &EnrollRequest,
+        registered: Option<&FleetCluster>,
+        issuer: &str,
+    ) -> Option<String> {
+        // An empty field of the request keeps what is registered.
+        let kept = registered.into_iter().flat_map(|it| [&it.user_address, &it.address]);
+        let user_address =
+            [&request.user_address].into_iter().chain(kept).find(|it| !it.is_empty())?;
+        if !needs_repair(user_address, &self.address().to_string(), issuer) {
+            return None;
+        }
+        Some(format!(
+            "users on other machines cannot connect to the user address {user_address}: give the agent \
+             --url, or afterwards run {}",
+            repair_command(&self.args.id)
+        ))
     }
 
     /// Makes a dry run of the complete request, and warns of what its response lacks.

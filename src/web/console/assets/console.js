@@ -82,7 +82,7 @@ addEventListener('pageshow', () => {
 document.addEventListener('click', async ({ target }) => {
   if (!(target instanceof HTMLElement) || !target.matches('.copy')) return;
   await navigator.clipboard.writeText(target.previousElementSibling?.textContent ?? '');
-  target.textContent = 'Copied';
+  target.firstChild?.replaceWith('Copied');
 });
 
 document.addEventListener('keydown', (event) => {

@@ -21,7 +21,7 @@ use tonic::Status;
 
 use self::muster::KnownMembers;
 use self::rows::{ClusterAccess, RoleScope, RowFilter};
-use super::{ManagementService, View};
+use super::{ManagementService, View, names};
 use crate::services::fleet::Query;
 
 const PAGE_MAX: usize = 10_000;
@@ -64,7 +64,8 @@ pub(super) fn list(
     request: &ListAccessRequest,
 ) -> Result<ListAccessResponse, Status> {
     let query = Query::new(request.filter.as_ref(), "")?;
-    let filter = RowFilter::new(request)?;
+    let names: Vec<_> = request.principals.iter().map(|name| names::resolve(view, name)).collect();
+    let filter = RowFilter::new(request, &names)?;
     let start = Position::parse(&request.page_token)
         .ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
     let page_size = match usize::try_from(request.page_size) {
@@ -79,6 +80,8 @@ pub(super) fn list(
     let mut page = ListAccessResponse { time: view.now.to_proto(), ..Default::default() };
     if request.page_token.is_empty() {
         gaps::add(view, clusters().map(|(id, _)| id), &mut page);
+        page.warnings = names.into_iter().filter_map(|name| name.warning).collect();
+        page.warnings.dedup();
     }
 
     let mut scopes = Vec::new();
@@ -121,10 +124,12 @@ fn facts_of(view: &View<'_>, scope: RoleScope<'_>) -> Option<AccessFacts> {
     }
 }
 
-/// Whether a policy, a role binding or a cluster names the user.
-pub(super) fn is_named(view: &View<'_>, user: &UserName) -> bool {
+/// Whether a policy, a role binding or a cluster names the principal, in whichever case.
+pub(super) fn is_named(view: &View<'_>, principal: &str) -> bool {
+    let wanted = UserName::folded(principal);
+    let is_wanted = |name: &String| UserName::folded(name) == wanted;
     let policies = view.state.management().policies().iter();
-    if policies.flat_map(|it| &it.definition.principals).any(|it| user.matches_principal(it)) {
+    if policies.flat_map(|it| &it.definition.principals).any(is_wanted) {
         return true;
     }
 
@@ -132,8 +137,9 @@ pub(super) fn is_named(view: &View<'_>, user: &UserName) -> bool {
         [RoleScope::Muster].into_iter().chain(view.members().map(|(id, _)| RoleScope::Cluster(id)));
     scopes.filter_map(|scope| facts_of(view, scope)).any(|facts| {
         let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
-        let members = facts.members.iter().map(|it| &it.principal);
-        holders.chain(members).any(|it| user.matches_principal(it))
+        let members = facts.members.iter().flat_map(|it| it.groups.iter().chain([&it.principal]));
+        let robots = facts.robots.iter().map(|it| &it.principal);
+        holders.chain(members).chain(robots).any(is_wanted)
     })
 }
 

@@ -3,11 +3,12 @@
 //! and no reasons of silences.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use muster_monitoring::recurrence::next_start;
 use muster_proto::v1::{
-    AccessFacts, AccessRow, GetOwnAccessResponse, OwnCluster, OwnRole, OwnRoleState,
-    UnreportedCluster,
+    AccessFacts, AccessRow, GetOwnAccessResponse, OtherCluster, OwnCluster, OwnRole, OwnRoleState,
+    PlannedMaintenance, UnreportedCluster,
 };
 use muster_state::LogTime;
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
@@ -15,6 +16,7 @@ use muster_state::auth::user_name::UserName;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::silence::Silence;
 use muster_system::saturating_cast;
+use muster_views::own_access::fold_roles;
 use prost::Message as _;
 
 use super::muster::KnownMembers;
@@ -22,12 +24,14 @@ use super::rows::{ClusterAccess, RoleScope, RowFilter, Source};
 use super::{PAGE_BYTES_TARGET, View, gaps};
 use crate::services::fleet::liveness::{liveness_message, liveness_since};
 use crate::services::fleet::silences::stored::covering;
-use crate::services::license::user_cluster;
+use crate::services::license::reachable_address;
 
 const ROLES_MAX: usize = 50;
 const UNREPORTED_MAX: usize = 300;
+/// Of further planned maintenances, only longer ones are listed.
+const FIRST_MAINTENANCES: usize = 2;
 
-/// pachd gives these to everybody. If they counted, every user would see every cluster.
+/// pachd gives these to everybody, so they do not make a cluster one of the user's own.
 const DEFAULT_ROLES: [(&str, &str); 2] =
     [("projectCreator", "cluster"), ("projectWriter", "project default")];
 
@@ -80,15 +84,33 @@ pub(in crate::services::management) fn describe(
             } else {
                 response.omitted += 1;
             }
-        } else if is_incomplete {
-            // An old report does not count here, because it would reveal the outage of another team.
-            let address = user_cluster(id, cluster).address;
-            if response.unreported.len() < UNREPORTED_MAX {
-                response.unreported.push(UnreportedCluster { id: id.to_owned(), address });
-            } else {
-                response.omitted += 1;
-            }
+            continue;
         }
+
+        // An old report does not count here, because it would reveal the outage of another team.
+        let mut other = OtherCluster {
+            id: id.to_owned(),
+            address: reachable_address(view.state, id, cluster),
+            is_unreported: is_incomplete,
+            ..OtherCluster::default()
+        };
+        if !roles.is_empty() {
+            other.set_liveness(liveness_message(
+                cluster,
+                view.state.evaluator().liveness(cluster, view.now),
+            ));
+        }
+        bytes += other.encoded_len();
+        if bytes > PAGE_BYTES_TARGET {
+            response.omitted += 1;
+            continue;
+        }
+        if is_incomplete && response.unreported.len() < UNREPORTED_MAX {
+            response
+                .unreported
+                .push(UnreportedCluster { id: id.to_owned(), address: other.address.clone() });
+        }
+        response.others.push(other);
     }
     GetOwnAccessResponse { groups: user.groups, ..response }
 }
@@ -220,22 +242,40 @@ fn own_cluster(
     let running = covering(state, id, cluster, now).into_iter().find(|it| it.is_maintenance);
     let planned = state.monitoring().planned_silences().iter();
     let planned = planned.filter(|it| it.silence.is_maintenance && it.selects(id, cluster));
-    let next = planned.filter_map(|it| next_occurrence(&it.silence, now)).min();
+    let occurrences: BTreeSet<_> =
+        planned.filter_map(|it| next_occurrence(&it.silence, now)).collect();
+    let next = occurrences.first();
+    let folded_roles = fold_roles(&roles);
 
     let omitted_roles = saturating_cast::<u64>(roles.len().saturating_sub(ROLES_MAX));
     roles.truncate(ROLES_MAX);
     OwnCluster {
         id: id.to_owned(),
-        address: user_cluster(id, cluster).address,
+        address: reachable_address(state, id, cluster),
         liveness: liveness_message(cluster, liveness).into(),
         since: since.unwrap_or(cluster.created_at).to_proto(),
         maintenance_end: running.and_then(|it| it.end()?.to_proto()),
         next_maintenance_start: next.and_then(|(start, _)| start.to_proto()),
         next_maintenance_end: next.and_then(|(_, end)| end.to_proto()),
+        planned_maintenances: notable_maintenances(&occurrences),
+        folded_roles,
         roles,
         omitted_roles,
         is_outdated: false,
     }
+}
+
+/// A nightly window must not hide a maintenance of two days that follows later.
+fn notable_maintenances(occurrences: &BTreeSet<(LogTime, LogTime)>) -> Vec<PlannedMaintenance> {
+    let mut notable = Vec::new();
+    let mut longest = Duration::ZERO;
+    for &(start, end) in occurrences {
+        if notable.len() < FIRST_MAINTENANCES || end - start > longest {
+            notable.push(PlannedMaintenance { start: start.to_proto(), end: end.to_proto() });
+        }
+        longest = longest.max(end - start);
+    }
+    notable
 }
 
 /// The start and the end of the first occurrence that has not begun.

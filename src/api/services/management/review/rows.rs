@@ -21,7 +21,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::super::View;
-use super::super::locks::with_prefix;
+use super::super::names::ResolvedName;
 use super::muster::KnownMembers;
 
 const ADMIN: &str = "clusterAdmin";
@@ -36,14 +36,16 @@ pub(super) struct RowFilter {
 }
 
 impl RowFilter {
-    pub(super) fn new(request: &ListAccessRequest) -> Result<RowFilter, Status> {
+    pub(super) fn new(
+        request: &ListAccessRequest,
+        names: &[ResolvedName],
+    ) -> Result<RowFilter, Status> {
         let mut principals = BTreeSet::new();
-        for name in &request.principals {
-            let name = if name == ALL_CLUSTER_USERS { name.clone() } else { with_prefix(name) };
-            if !name.starts_with(GROUP_PREFIX) {
+        for ResolvedName { principal, addresses, .. } in names {
+            if !principal.starts_with(GROUP_PREFIX) {
                 principals.insert(UserName::folded(ALL_CLUSTER_USERS));
             }
-            principals.insert(UserName::folded(&name));
+            principals.extend(addresses.iter().chain([principal]).map(|it| UserName::folded(it)));
         }
 
         // A mistyped role would match nothing, which a reader would take for good news.

@@ -103,6 +103,9 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     );
     let download = context.url_with("/console/review.csv", &[("from", "")]);
     page.buttons.push(Button { text: "Download CSV", url: download, style: Style::Primary });
+    for warning in &first.warnings {
+        page.banner(Tone::Warn, sentence(warning));
+    }
     if let Some(text) = incomplete_text(&first) {
         page.banner(
             Tone::Idle,
@@ -139,6 +142,9 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 }
 
 fn summary(context: &RequestContext, first: &ListAccessResponse) -> String {
+    if let Some(warning) = first.warnings.first() {
+        return sentence(warning);
+    }
     let clusters = count(first.clusters - first.incomplete, "cluster");
     match first.oldest_read_at {
         None => format!("Complete for {clusters}"),

@@ -107,6 +107,9 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
 
 pub(super) fn add_roles(page: &mut Page<'_>, access: &GetAccessResponse) {
     let context = page.frame.context;
+    for warning in &access.warnings {
+        page.banner(Tone::Warn, format!("{warning}."));
+    }
     if !access.leftovers.is_empty() {
         page.sections.push(leftovers(&access.leftovers));
     }
