@@ -8,23 +8,24 @@ use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_pachyderm::enterprise_v2::GetStateRequest;
 use muster_proto::v1::{
-    ClusterState, FleetCluster, GroupHealth, GroupStatus, GroupStatusRequest, HealthEffect,
-    HealthFinding, HealthLevel, ListIncidentsRequest, ListIncidentsResponse, SummaryRequest,
-    SummaryResponse,
+    ClusterState, GroupHealth, GroupStatus, GroupStatusRequest, HealthEffect, HealthFinding,
+    HealthLevel, ListIncidentsRequest, SummaryRequest, SummaryResponse,
 };
 use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
-use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
-use muster_views::fleet::{STATES, liveness_name, state_name, subtract_own_registration};
+use muster_views::cluster::Cluster;
+use muster_views::condition::{LIVENESSES, count_where};
+use muster_views::fleet::{
+    STATES, liveness_name, silenced_clusters, state_name, subtract_own_registration,
+};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
+use muster_views::incident::{IncidentList, Topic};
 use muster_views::upgrade::PendingUpgrade;
 use serde::Serialize;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::cluster::condition::liveness_problems;
-use super::cluster::json::{ClusterJson, cluster_json};
 use super::cluster::overview::{ManagementOverview, OverviewJson};
-use super::incident::format::{IncidentsJson, list_json};
 use super::incident::summary::incident_problems;
 use super::output::{self, Exit, Failure};
 use super::replica::health::{
@@ -69,7 +70,7 @@ pub(crate) struct ShowStatus {
 #[derive(Serialize)]
 struct WithoutGroupJson<'a> {
     clusters: FleetJson<'a>,
-    open_incidents: Option<IncidentsJson<'a>>,
+    open_incidents: Option<&'a IncidentList>,
 }
 
 #[derive(Serialize)]
@@ -171,7 +172,6 @@ impl ShowStatus {
                 },
                 || {
                     let clusters = fleet_json(fleet);
-                    let incidents = incidents.map(list_json);
                     WithoutGroupJson { clusters, open_incidents: incidents }
                 },
             )?;
@@ -211,17 +211,14 @@ pub async fn fetch_fleet(server: &Server, timeout: Duration) -> Result<SummaryRe
 }
 
 /// The first open incidents of each alert and severity.
-pub async fn fetch_incidents(
-    server: &Server,
-    timeout: Duration,
-) -> Result<ListIncidentsResponse, Status> {
+pub async fn fetch_incidents(server: &Server, timeout: Duration) -> Result<IncidentList, Status> {
     let mut client = server.incident();
     let request = ListIncidentsRequest {
         limit_per_alert: SHOWN_MAX.into(),
         ..ListIncidentsRequest::default()
     };
     // `Server::call` would print the age of a stale response, which the summary prints already.
-    with_timeout(timeout, client.list(request)).await.map(Response::into_inner)
+    with_timeout(timeout, client.list(request)).await.map(|response| response.into_inner().into())
 }
 
 /// For a license that was activated a moment ago, which the replicas do not report yet.
@@ -237,7 +234,7 @@ pub fn format_status(
     health: &GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&SummaryResponse>,
-    incidents: Option<&ListIncidentsResponse>,
+    incidents: Option<&IncidentList>,
 ) -> String {
     let mut lines = vec![
         ("group", group_text(group, health)),
@@ -305,6 +302,7 @@ fn counts_by_liveness(fleet: &SummaryResponse) -> [(u64, String); 3] {
 }
 
 fn fleet_text(fleet: &SummaryResponse) -> String {
+    let silenced = silenced_clusters(fleet);
     let mut fleet = fleet.clone();
     subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
 
@@ -323,9 +321,9 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
         return fleet.total.to_string();
     }
     let text = format!("{}: {}", fleet.total, parts.join(", "));
-    match fleet.in_maintenance.min(fleet.total) {
+    match silenced {
         0 => text,
-        clusters => format!("{text}; {clusters} of the {} in maintenance", fleet.total),
+        clusters => format!("{text}; {clusters} of the {} silenced", fleet.total),
     }
 }
 
@@ -338,14 +336,16 @@ pub(crate) struct StatusProblem {
 fn problems(
     health: &GroupHealth,
     fleet: Option<&SummaryResponse>,
-    incidents: Option<&ListIncidentsResponse>,
+    incidents: Option<&IncidentList>,
 ) -> Vec<StatusProblem> {
     // Findings with the same command share a paragraph.
     let mut problems = Vec::<StatusProblem>::new();
     let mut findings: Vec<_> = health.findings.iter().collect();
     let by_liveness = fleet.filter(|it| !it.liveness_counts.is_empty());
     let of_incidents = incidents.cloned().map(|mut response| {
-        response.counts.retain(|it| by_liveness.is_none() || !is_outage_alert(&it.alert));
+        response
+            .counts
+            .retain(|it| by_liveness.is_none() || Topic::of_alert(&it.alert) != Topic::Outage);
         incident_problems(&response, &mut findings)
     });
     findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
@@ -373,7 +373,7 @@ fn suppressed_problem(fleet: &SummaryResponse) -> Option<StatusProblem> {
     let verb = if count == 1 { "cluster is" } else { "clusters are" };
     (count > 0).then(|| StatusProblem {
         text: format!(
-            "{count} missing or lost {verb} not notified, such as during muting, maintenance or flapping"
+            "{count} missing or lost {verb} not notified, such as during a silence or flapping"
         ),
         command: "muster cluster list --state missing,lost".to_owned(),
     })
@@ -405,11 +405,13 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Stat
         return None;
     }
     let name = state_name(state);
-    let since = |cluster: &FleetCluster| {
+    let since = |cluster: Cluster| {
         let age = milliseconds_between(cluster.state_since.as_ref()?, fleet.time.as_ref()?);
         Some(format!("{} ({})", cluster.id, format_duration(age)))
     };
-    let clusters = fleet.problems.iter().filter(|it| it.state() == state && !it.muted);
+    let clusters = Cluster::all(fleet.problems.clone())
+        .into_iter()
+        .filter(|it| it.state == state && !it.muted);
     let mut shown: Vec<String> = clusters.take(SHOWN_MAX.into()).filter_map(since).collect();
     if u64::try_from(shown.len()).is_ok_and(|shown| shown < count) {
         shown.push("…".to_owned());
@@ -429,7 +431,7 @@ struct FleetJson<'a> {
     in_maintenance: u64,
     suppressed: u64,
     disrupted_regions: Vec<&'a String>,
-    problems: Vec<ClusterJson<'a>>,
+    problems: Vec<Cluster>,
 }
 
 fn fleet_json(fleet: &SummaryResponse) -> FleetJson<'_> {
@@ -446,7 +448,7 @@ fn fleet_json(fleet: &SummaryResponse) -> FleetJson<'_> {
         in_maintenance: fleet.in_maintenance,
         suppressed: fleet.suppressed,
         disrupted_regions: fleet.disruptions.iter().map(|it| &it.region).collect(),
-        problems: fleet.problems.iter().map(cluster_json).collect(),
+        problems: Cluster::all(fleet.problems.clone()),
     }
 }
 
@@ -463,7 +465,7 @@ pub struct StatusJson<'a> {
     survives: SurvivesJson,
     license_seconds_left: Option<i64>,
     clusters: Option<FleetJson<'a>>,
-    open_incidents: Option<IncidentsJson<'a>>,
+    open_incidents: Option<&'a IncidentList>,
     restart_lease_holder: Option<&'a String>,
     pending_upgrade: Option<UpgradeJson>,
 }
@@ -473,7 +475,7 @@ pub fn status_json<'a>(
     health: &'a GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&'a SummaryResponse>,
-    incidents: Option<&'a ListIncidentsResponse>,
+    incidents: Option<&'a IncidentList>,
 ) -> StatusJson<'a> {
     StatusJson {
         group: &group.group,
@@ -487,7 +489,7 @@ pub fn status_json<'a>(
         survives: survives_json(health),
         license_seconds_left,
         clusters: fleet.map(fleet_json),
-        open_incidents: incidents.map(list_json),
+        open_incidents: incidents,
         restart_lease_holder: (!group.restart_lease_holder.is_empty())
             .then_some(&group.restart_lease_holder),
         pending_upgrade: PendingUpgrade::of(group).as_ref().map(upgrade_json),
@@ -519,7 +521,7 @@ mod tests {
 
     use super::super::replica::health::tests::{group, report};
     use super::*;
-    use crate::cluster::json::tests::{NOW, ago, late, lost};
+    use crate::cluster::examples::{NOW, ago, late, lost};
 
     fn fleet() -> SummaryResponse {
         let count = |state: ClusterState, region: &str, clusters| ClusterCount {
@@ -559,7 +561,7 @@ mod tests {
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
             license:  ACTIVE, expires in 212d
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 silenced
 
             c does not respond: no connection
               try: muster replica describe
@@ -585,7 +587,8 @@ mod tests {
 
     #[test]
     fn incidents_replace_the_problems_of_the_summary() {
-        let mut incidents = ListIncidentsResponse { time: Some(NOW), ..Default::default() };
+        let mut incidents =
+            muster_proto::v1::ListIncidentsResponse { time: Some(NOW), ..Default::default() };
         for (id, severity, alert, subject, total) in [
             (7, "critical", "MusterClusterLost", "payroll", 1),
             (8, "warning", "MusterNotificationsFailing", "pager", 1),
@@ -609,7 +612,7 @@ mod tests {
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
             survives: no failure of a voter
             license:  NONE
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 silenced
 
             critical: 1 cluster is UNKNOWN: payroll (2h49m)
               try: muster incident describe 7
@@ -620,7 +623,7 @@ mod tests {
             warning: 2 clusters are UNKNOWN: lab (2h49m), and 1 more
               try: muster incident list
 
-            1 missing or lost cluster is not notified, such as during muting, maintenance or flapping
+            1 missing or lost cluster is not notified, such as during a silence or flapping
               try: muster cluster list --state missing,lost
         "#]]
         .assert_eq(&format_status(
@@ -628,7 +631,7 @@ mod tests {
             &health_of(&group),
             None,
             Some(&fleet),
-            Some(&incidents),
+            Some(&incidents.clone().into()),
         ));
     }
 
@@ -647,7 +650,7 @@ mod tests {
             &health,
             None,
             Some(&SummaryResponse::default()),
-            Some(&ListIncidentsResponse::default()),
+            Some(&IncidentList::default()),
         ));
         assert_eq!(
             output::to_json(status_json(&group, &health, None, None, None))["clusters"],

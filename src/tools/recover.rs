@@ -8,7 +8,7 @@ use muster_backup::disaster_recovery;
 use muster_backup::disaster_recovery::{InspectedReplica, RecoveryError};
 use muster_cli::arguments::confirm;
 use muster_cli::client::remote::Format;
-use muster_cli::format::table::{or_dash, table};
+use muster_cli::format::table::{Table, or_dash};
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cluster::types::ReplicaId;
@@ -145,24 +145,18 @@ fn format_replicas(others: &BTreeMap<ReplicaId, String>) -> String {
 }
 
 fn format_folders(all: &[InspectedReplica]) -> String {
-    let rows: Vec<_> = all
-        .iter()
-        .map(|stopped| {
-            let summary = stopped.summary();
-            [
-                summary.identity.name.clone(),
-                summary.identity.replica.to_string(),
-                summary.term.to_string(),
-                format!("{} of term {}", summary.last.index, summary.last.term),
-                summary.commit.to_string(),
-                hex::encode(stopped.state().digest()).chars().take(16).collect(),
-                summary.path.display().to_string(),
-            ]
+    let table = Table::of(all)
+        .column("NAME", |it| it.summary().identity.name.clone())
+        .column("ID", |it| it.summary().identity.replica)
+        .column("TERM", |it| it.summary().term)
+        .column("LAST ENTRY", |it| {
+            format!("{} of term {}", it.summary().last.index, it.summary().last.term)
         })
-        .collect();
-    let header = ["NAME", "ID", "TERM", "LAST ENTRY", "AGREED", "STATE", "FOLDER"];
+        .column("AGREED", |it| it.summary().commit)
+        .column("STATE", |it| hex::encode(it.state().digest()).chars().take(16).collect::<String>())
+        .column("FOLDER", |it| it.summary().path.display().to_string());
     let first = all.first().map(|first| first.summary().identity.name.clone());
-    format!("{}most recent log: {}\n", table(header, &rows), or_dash(&first.unwrap_or_default()))
+    format!("{}most recent log: {}\n", table.text(), or_dash(&first.unwrap_or_default()))
 }
 
 #[derive(Serialize)]

@@ -3,14 +3,14 @@
 use muster_log::FleetEventKind;
 use muster_notifications::problem::ProblemDescription;
 pub use muster_notifications::problem::title_for_people;
-use muster_proto::v1::{
-    ClusterState, DescribeResponse, FleetCluster, FleetIncident, Liveness, LivenessCount,
-};
+use muster_proto::v1::{ClusterState, DescribeResponse, Liveness, LivenessCount};
 use muster_text::format_duration;
 use muster_types::component::Component;
 use prost_types::Timestamp;
 
+use crate::cluster::{Cluster, SilenceEnd};
 use crate::fleet::liveness_name;
+use crate::incident::Severity;
 use crate::silences::message::log_time;
 
 /// The most urgent first, each with the state that selects it in a filter.
@@ -24,6 +24,8 @@ pub const LIVENESSES: [(Liveness, ClusterState); 3] = [
 pub struct Condition {
     /// Such as `down: object store for 4m10s`. It is empty if the server's release has no liveness.
     pub summary: String,
+    /// The summary without the liveness and the component, such as `for 4m10s`. Empty without an outage.
+    pub detail: String,
     /// The time from which the age in the summary counts, with a label such as `down since`.
     pub start: Option<(&'static str, Timestamp)>,
     /// What is known about the cause; empty for a cluster that is up.
@@ -35,35 +37,44 @@ pub struct Condition {
 }
 
 /// The result depends on the cluster's liveness, and not on whether an incident is open.
-pub fn describe(cluster: &FleetCluster, now: Option<Timestamp>) -> Condition {
+pub fn describe(cluster: &Cluster, now: Option<Timestamp>) -> Condition {
     let since = cluster.liveness_since;
     let age = time_between(since, now).map(|age| format!(" for {age}")).unwrap_or_default();
     let silence = silence_text(cluster, now);
+    let component = cluster.component.as_deref().unwrap_or_default();
     let up = Condition {
         summary: String::new(),
+        detail: age.trim_start().to_owned(),
         start: None,
         cause: String::new(),
         silence,
         next_step: None,
     };
 
-    match cluster.liveness() {
+    let absence = match cluster.last_heartbeat {
+        None => "no heartbeat since the registration".to_owned(),
+        Some(_) => format!("no heartbeat{age}{}", earlier_start(cluster, now)),
+    };
+
+    match cluster.liveness {
         Liveness::Down => Condition {
-            summary: format!("down: {}{age}", cluster.component),
+            summary: format!("down: {component}{age}"),
             start: since.map(|time| ("down since", time)),
             cause: cluster.reason.clone(),
             next_step: Some(ProblemDescription::of_component(
-                Component::named(&cluster.component).unwrap_or(Component::Pachd),
+                Component::named(component).unwrap_or(Component::Pachd),
             )),
             ..up
         },
         Liveness::Unknown if cluster.last_heartbeat.is_none() => Condition {
-            summary: "unknown: no heartbeat since the registration".to_owned(),
+            summary: format!("unknown: {absence}"),
+            detail: absence,
             next_step: Some(ProblemDescription::of(FleetEventKind::ClusterSilent)),
             ..up
         },
         Liveness::Unknown => Condition {
-            summary: format!("unknown: no heartbeat{age}{}", earlier_start(cluster, now)),
+            summary: format!("unknown: {absence}"),
+            detail: absence,
             start: since.map(|time| ("silent since", time)),
             cause: absence_cause(cluster),
             next_step: Some(if cluster.unobserved {
@@ -79,7 +90,7 @@ pub fn describe(cluster: &FleetCluster, now: Option<Timestamp>) -> Condition {
             ..up
         },
         liveness @ (Liveness::Up | Liveness::Unspecified) => {
-            Condition { summary: liveness_name(liveness).to_owned(), ..up }
+            Condition { summary: liveness_name(liveness).to_owned(), detail: String::new(), ..up }
         }
     }
 }
@@ -88,6 +99,7 @@ impl Condition {
     /// The summary and the silence.
     pub fn line(&self) -> String {
         match &self.silence {
+            Some(silence) if self.summary.is_empty() => silence.clone(),
             Some(silence) => format!("{}, {silence}", self.summary),
             None => self.summary.clone(),
         }
@@ -95,32 +107,27 @@ impl Condition {
 }
 
 /// Follows the age of an absence, if the cluster was down before it.
-fn earlier_start(cluster: &FleetCluster, now: Option<Timestamp>) -> String {
+fn earlier_start(cluster: &Cluster, now: Option<Timestamp>) -> String {
     let start = cluster.outage_start.filter(|start| Some(*start) != cluster.liveness_since);
     time_between(start, now).map(|age| format!(", last worked {age} ago")).unwrap_or_default()
 }
 
-fn absence_cause(cluster: &FleetCluster) -> String {
+fn absence_cause(cluster: &Cluster) -> String {
     if cluster.unobserved {
         return "its heartbeats may not have reached Muster".to_owned();
     }
-    match (cluster.has_agent, cluster.agent_problem.as_str()) {
+    match (cluster.has_agent, &cluster.agent_problem) {
         (false, _) => String::new(),
-        (true, "") => "the agent is silent".to_owned(),
-        (true, problem) => format!("the agent is silent, and last reported: {problem}"),
+        (true, None) => "the agent is silent".to_owned(),
+        (true, Some(problem)) => format!("the agent is silent, and last reported: {problem}"),
     }
 }
 
-fn silence_text(cluster: &FleetCluster, now: Option<Timestamp>) -> Option<String> {
-    if cluster.muted && cluster.muted_until.is_none() {
-        return Some("silenced without an end".to_owned());
-    }
-    let end = cluster
-        .maintenance_until
-        .into_iter()
-        .chain(cluster.muted_until)
-        .max_by_key(|it| it.seconds);
-    Some(format!("silenced for another {}", time_between(now, end)?))
+fn silence_text(cluster: &Cluster, now: Option<Timestamp>) -> Option<String> {
+    Some(match cluster.silence_end()? {
+        SilenceEnd::Never => "silenced without an end".to_owned(),
+        SilenceEnd::At(end) => format!("silenced for another {}", time_between(now, Some(end))?),
+    })
 }
 
 fn time_between(start: Option<Timestamp>, end: Option<Timestamp>) -> Option<String> {
@@ -128,64 +135,15 @@ fn time_between(start: Option<Timestamp>, end: Option<Timestamp>) -> Option<Stri
     Some(format_duration(seconds.saturating_mul(1000)))
 }
 
-/// Whether the alert is about the liveness of a cluster, so that [`describe`] says all about it.
-pub fn is_outage_alert(alert: &str) -> bool {
-    use FleetEventKind::{
-        ClusterDown, ClusterLost, ClusterMissing, ClusterSilent, ClusterUnobserved,
-    };
-    let kinds = [ClusterDown, ClusterMissing, ClusterLost, ClusterSilent, ClusterUnobserved];
-    kinds.into_iter().any(|kind| ProblemDescription::of(kind).alert == alert)
-}
-
-/// The title of an incident, with the liveness if it is an open outage. Released titles name the state.
-pub fn incident_title(incident: &FleetIncident) -> String {
-    if !is_outage_alert(&incident.alert) {
-        return incident.title.clone();
-    }
-    if incident.resolved_at.is_some() {
-        return format!("{}: {}", incident.subject, title_for_people(&incident.problem));
-    }
-    let liveness = if incident.works_again {
-        "up again"
-    } else if incident.problem.starts_with(liveness_name(Liveness::Down)) {
-        &incident.problem
-    } else {
-        "unknown: no heartbeat"
-    };
-    format!("{} is {liveness}", incident.subject)
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct NextStep<'a> {
-    pub advice: &'a str,
-    /// The heading of the runbook.
-    pub runbook: &'a str,
-}
-
-/// What the reader of an incident should do. A silence ends an incident, but not the outage of its `cluster`.
-pub fn incident_step<'a>(
-    incident: &'a FleetIncident,
-    cluster: Option<&FleetCluster>,
-) -> Option<NextStep<'a>> {
-    let is_open = incident.resolved_at.is_none();
-    match cluster {
-        Some(cluster) if !is_open || is_outage_alert(&incident.alert) => {
-            let step = describe(cluster, None).next_step?;
-            Some(NextStep { advice: step.advice, runbook: step.runbook.title() })
-        }
-        Some(_) | None => {
-            is_open.then_some(NextStep { advice: &incident.next_step, runbook: &incident.runbook })
-        }
-    }
-}
-
 /// Who is told if the cluster fails, such as `a critical incident, sent to chat, pager`. It is empty if
 /// the server's release does not say that.
-pub fn notification_text(described: &DescribeResponse) -> String {
-    let cluster = described.cluster.clone().unwrap_or_default();
-    let incident = match described.outage_severity.as_str() {
-        "" => return String::new(),
-        "critical" => "a critical incident",
+pub fn notification_text(cluster: &Cluster, described: &DescribeResponse) -> String {
+    if described.outage_severity.is_empty() {
+        return String::new();
+    }
+    let severity = Severity::from(described.outage_severity.as_str());
+    let incident = match severity {
+        Severity::Critical => "a critical incident",
         _ if cluster.tier.is_empty() => "only a warning, because the cluster has no tier",
         _ => "a warning",
     };
@@ -196,9 +154,7 @@ pub fn notification_text(described: &DescribeResponse) -> String {
     let current_severity = cluster.incident.as_ref().map(|incident| &incident.severity);
     let delay = if !cluster.silences.is_empty() {
         ", once its silences have ended"
-    } else if cluster.liveness() != Liveness::Up
-        && current_severity != Some(&described.outage_severity)
-    {
+    } else if cluster.liveness != Liveness::Up && current_severity != Some(&severity) {
         "; this outage has not lasted long enough for that"
     } else {
         ""

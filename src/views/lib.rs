@@ -2,6 +2,8 @@
 
 pub mod audit;
 pub mod availability;
+pub mod cluster;
+pub mod cluster_csv;
 pub mod condition;
 pub mod denials;
 pub mod directory;
@@ -9,7 +11,10 @@ pub mod effects;
 pub mod enrollment;
 pub mod fleet;
 pub mod group_health;
+pub mod incident;
+mod json;
 pub mod label;
+pub mod license;
 pub mod management;
 pub mod own_access;
 pub mod review;

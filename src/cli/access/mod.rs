@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
-    GetAccessResponse, GetOwnAccessRequest, GetOwnAccessResponse, LeftoverRole, ListAccessRequest,
+    BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest, GetAccessResponse,
+    GetOwnAccessRequest, GetOwnAccessResponse, LeftoverRole, ListAccessRequest,
 };
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
@@ -22,13 +22,14 @@ use crate::arguments::listing::Headers;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::cluster::filter::{Filter, Selection};
-use crate::cluster::json::time_json;
+use crate::cluster::ids::split_ids;
 use crate::cluster::list::fetch_ids;
 use crate::cluster::no_match;
 use crate::cluster::sample::SampleJson;
 use crate::cluster::{fleet_failure, sample};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::ago;
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 use crate::output::{self, Exit, Failure};
 use crate::policy::format::{PolicyJson, policy_json};
 use crate::user::description::Description;
@@ -95,7 +96,7 @@ pub(crate) struct Query {
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = go_duration::parse)]
     wait: Duration,
     /// Only the clusters with these IDs.
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    #[arg(long, value_name = "ID")]
     cluster: Vec<String>,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
@@ -160,6 +161,7 @@ impl Query {
 
     async fn run(mut self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
         self.principal = self.principal.or(self.flagged_principal.take());
+        split_ids(&server, &mut self.cluster).await;
 
         let filter = Some(self.cluster_filter(&server).await?);
         let with_muster = self.includes_muster();
@@ -263,17 +265,22 @@ async fn describe(
 }
 
 pub(crate) fn access_text(access: &GetAccessResponse) -> String {
-    let rows: Vec<_> = access.grants.iter().map(row).collect();
-    let grants = if rows.is_empty() {
-        "no policy grants a role\n".to_owned()
-    } else {
-        table(["ROLES", "ON", "POLICY", "THROUGH", "IN", "ENDS"], &rows)
-    };
-
-    let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
-    let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
+    let grants = Table::of(access.grants.iter().filter_map(|it| Some((it, it.policy.as_ref()?))))
+        .column("ROLES", |(_, policy)| policy.roles.join(", "))
+        .column("ON", |(_, policy)| resource_text(&policy.project))
+        .column("POLICY", |(_, policy)| &policy.name)
+        .column("THROUGH", |(grant, _)| grant.through.join(", "))
+        .column("IN", |(grant, _)| sample::text(grant.clusters.as_ref()))
+        .column("ENDS", |(_, policy)| end_text(policy))
+        .text_or("no policy grants a role");
     let leftovers =
-        if rows.is_empty() { String::new() } else { format!("\n{}", table(header, &rows)) };
+        Table::of(access.leftovers.iter().filter_map(|it| Some((it, it.role.as_ref()?))))
+            .column("LEFT BEHIND", |(_, bound)| &bound.role)
+            .column("ON", |(_, bound)| resource_text(&bound.project))
+            .column("THROUGH", |(_, bound)| &bound.principal)
+            .column("IN", |(leftover, _)| sample::text(leftover.clusters.as_ref()))
+            .column("REASON", |(leftover, _)| &leftover.reason)
+            .section("");
     format!("{}\n{grants}{leftovers}", principal_properties(access))
 }
 
@@ -294,17 +301,6 @@ fn principal_properties(access: &GetAccessResponse) -> String {
     properties(&lines)
 }
 
-fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
-    let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
-    [
-        role,
-        resource_text(&project),
-        principal,
-        sample::text(leftover.clusters.as_ref()),
-        or_dash(&leftover.reason),
-    ]
-}
-
 #[derive(Serialize)]
 struct LeftoverJson<'a> {
     role: String,
@@ -323,18 +319,6 @@ fn leftover_json(leftover: &LeftoverRole) -> LeftoverJson<'_> {
         reason: &leftover.reason,
         clusters: sample::json(leftover.clusters.as_ref()),
     }
-}
-
-fn row(grant: &AccessGrant) -> [String; 6] {
-    let policy = grant.policy.clone().unwrap_or_default();
-    [
-        policy.roles.join(", "),
-        resource_text(&policy.project),
-        policy.name.clone(),
-        grant.through.join(", "),
-        sample::text(grant.clusters.as_ref()),
-        end_text(&policy),
-    ]
 }
 
 #[derive(Serialize)]

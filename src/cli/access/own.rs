@@ -3,14 +3,14 @@
 use muster_proto::v1::{FoldedRole, GetOwnAccessResponse, Liveness, OwnCluster, OwnRole};
 use muster_views::fleet::liveness_name;
 use muster_views::own_access::{
-    ClusterRow, DELAY, NO_ADDRESS, OUTDATED, advice_without_roles, has_own_role, other_rows,
-    resources_text, state_text, through_text,
+    DELAY, NO_ADDRESS, OUTDATED, advice_without_roles, has_own_role, other_rows, resources_text,
+    state_text, through_text,
 };
 use muster_views::user_address::UserAddress;
 use serde::Serialize;
 
-use super::{or_dash, properties, table};
-use crate::cluster::json::time_json;
+use super::{Table, or_dash, properties};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::whole_seconds;
 
 /// `is_local` says whether the user is at the machine of Muster.
@@ -23,14 +23,16 @@ pub(super) fn text(access: &GetOwnAccessResponse, is_local: bool) -> String {
     }
     parts.extend(own.into_iter().map(|cluster| cluster_text(cluster, is_local)));
 
-    let row = |it: ClusterRow| {
-        let state = or_dash(it.liveness.map_or("", liveness_name));
-        let command = connect_text(UserAddress::offered(&it.address, is_local).as_ref());
-        [it.id, state, it.access, command]
-    };
-    let rows: Vec<_> = other_rows(access).into_iter().map(row).collect();
-    if !rows.is_empty() {
-        parts.push(table(["CLUSTER", "STATE", "ACCESS", "CONNECT"], &rows));
+    let others = other_rows(access);
+    if !others.is_empty() {
+        let table = Table::of(&others)
+            .column("CLUSTER", |it| &it.id)
+            .optional("STATE", |it| it.liveness.map(liveness_name))
+            .column("ACCESS", |it| &it.access)
+            .column("CONNECT", |it| {
+                connect_text(UserAddress::offered(&it.address, is_local).as_ref())
+            });
+        parts.push(table.text());
     }
     if access.omitted > 0 {
         parts.push(format!("{} more do not fit into this list.\n", access.omitted));

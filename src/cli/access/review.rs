@@ -16,13 +16,13 @@ use prost_types::Timestamp;
 use serde::Serialize;
 use tonic::Status;
 
-use crate::arguments::listing::{self, Headers};
+use crate::arguments::listing::Headers;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::cluster::fleet_failure;
-use crate::cluster::json::time_json;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::ago;
-use crate::format::table::{or_dash, table};
+use crate::format::table::Table;
 use crate::output::{self, Exit, Failure};
 
 /// The gaps that a table or an error names. JSON and CSV have all.
@@ -101,7 +101,7 @@ pub(super) async fn print(
     loop {
         for row in &page.rows {
             match format {
-                ReviewFormat::Table => table_rows.push(table_row(row, first.time.as_ref())),
+                ReviewFormat::Table => table_rows.push(row.clone()),
                 ReviewFormat::Json => {
                     text.extend([separator, &output::to_json(row_json(row)).to_string()]);
                 }
@@ -121,9 +121,7 @@ pub(super) async fn print(
     }
 
     output::data(&match format {
-        ReviewFormat::Table if headers.no_headers => {
-            listing::table_rows(&table_text(&table_rows, &first), table_rows.len())
-        }
+        ReviewFormat::Table if headers.no_headers => table(&table_rows, first.time.as_ref()).rows(),
         ReviewFormat::Table => table_text(&table_rows, &first),
         ReviewFormat::Name => output::lines(principals),
         ReviewFormat::Json => "\n  ]\n}\n".to_owned(),
@@ -144,23 +142,16 @@ fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
     Err(failure)
 }
 
-fn table_text(rows: &[[String; 9]], first: &ListAccessResponse) -> String {
+/// The principal of the role binding.
+fn holder(row: &AccessRow) -> &str {
+    if row.through.is_empty() { &row.principal } else { &row.through }
+}
+
+fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
     if first.clusters == 0 && rows.is_empty() {
         return "no cluster matches\n".to_owned();
     }
-    let header = [
-        "PRINCIPAL",
-        "ROLE",
-        "CLUSTER",
-        "ON",
-        "THROUGH",
-        "GIVEN BY",
-        "LAST LOGIN",
-        "STATE",
-        "FINDINGS",
-    ];
-    let mut text =
-        if rows.is_empty() { "no role matches\n".to_owned() } else { table(header, rows) };
+    let mut text = table(rows, first.time.as_ref()).text_or("no role matches");
     if let Some(age) = age_text(first) {
         text.extend(["\n", &age, "\n"]);
     }
@@ -173,28 +164,24 @@ fn age_text(first: &ListAccessResponse) -> Option<String> {
     Some(format!("The oldest of the clusters' reports was read {age}."))
 }
 
-fn table_row(row: &AccessRow, now: Option<&Timestamp>) -> [String; 9] {
-    let expiry = token_expiry(row);
-    let state = if row.locked_at.is_some() {
-        format!("locked {}", ago(row.locked_at.as_ref(), now))
-    } else if expiry.is_empty() {
-        String::new()
-    } else {
-        format!("tokens expire: {expiry}")
+fn table<'a>(rows: &'a [AccessRow], now: Option<&Timestamp>) -> Table<&'a AccessRow> {
+    let state = |row: &AccessRow| {
+        if row.locked_at.is_some() {
+            return Some(format!("locked {}", ago(row.locked_at.as_ref(), now)));
+        }
+        let expiry = token_expiry(row);
+        (!expiry.is_empty()).then(|| format!("tokens expire: {expiry}"))
     };
-    let last_login = row.last_login_at.as_ref().map(|time| ago(Some(time), now));
-    [
-        &row.principal,
-        &row.role,
-        &row.cluster,
-        &row.resource,
-        &row.through,
-        &source_text(row),
-        &last_login.unwrap_or_default(),
-        &state,
-        &row.findings.join(", "),
-    ]
-    .map(|text| or_dash(text))
+    Table::of(rows)
+        .column("PRINCIPAL", |it| &it.principal)
+        .column("ROLE", |it| &it.role)
+        .column("CLUSTER", |it| &it.cluster)
+        .column("ON", |it| &it.resource)
+        .column("THROUGH", |it| &it.through)
+        .column("GIVEN BY", source_text)
+        .column("LAST LOGIN", |it| ago(it.last_login_at.as_ref(), now))
+        .optional("STATE", state)
+        .column("FINDINGS", |it| it.findings.join(", "))
 }
 
 #[derive(Serialize)]
@@ -317,13 +304,13 @@ impl ReportedRoles {
             }
         };
 
-        let with_role = all.rows.iter().filter(|row| !row.role.is_empty());
-        let rows: Vec<_> = with_role.map(role_row).collect();
-        let mut text = if rows.is_empty() {
-            "no cluster reports a role\n".to_owned()
-        } else {
-            table(["REPORTED ROLE", "ON", "CLUSTER", "BOUND TO", "GIVEN BY"], &rows)
-        };
+        let mut text = Table::of(all.rows.iter().filter(|row| !row.role.is_empty()))
+            .column("REPORTED ROLE", |it| &it.role)
+            .column("ON", |it| &it.resource)
+            .column("CLUSTER", |it| &it.cluster)
+            .column("BOUND TO", holder)
+            .column("GIVEN BY", source_text)
+            .text_or("no cluster reports a role");
         if let Some(age) = age_text(all) {
             text.extend([&age, "\n"]);
         }
@@ -352,9 +339,11 @@ impl ReportedRoles {
         }
         output::write_stderr_line(&format!("{} role(s) that {whose}:", own.len()));
         for row in own.iter().take(ROLES_SHOWN_MAX) {
-            let [role, resource, cluster, holder, source] = role_row(row);
+            let AccessRow { role, resource, cluster, .. } = row;
             output::write_stderr_line(&format!(
-                "  {role} on {resource} in {cluster}, bound to {holder} by {source}"
+                "  {role} on {resource} in {cluster}, bound to {} by {}",
+                holder(row),
+                source_text(row)
             ));
         }
 
@@ -378,9 +367,4 @@ fn why(status: &Status) -> &str {
         return "the server runs an earlier release";
     }
     status.message()
-}
-
-fn role_row(row: &AccessRow) -> [String; 5] {
-    let holder = if row.through.is_empty() { &row.principal } else { &row.through };
-    [&row.role, &row.resource, &row.cluster, holder, &source_text(row)].map(|text| or_dash(text))
 }

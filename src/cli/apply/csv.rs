@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use csv::ReaderBuilder;
-use muster_views::fleet::CSV_COLUMNS;
+use muster_views::cluster_csv::column_names;
 use muster_views::label;
 
 use super::document::Document;
@@ -54,7 +54,7 @@ impl Column {
             "muted" => Column::Muted,
             "mute_reason" => Column::MuteReason,
             "labels" => Column::Labels,
-            name if name.is_empty() || CSV_COLUMNS.contains(&name) => Column::Unused,
+            name if name.is_empty() || column_names().contains(&name) => Column::Unused,
             _ => Column::Unknown(title.to_owned()),
         }
     }

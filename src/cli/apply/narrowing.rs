@@ -6,21 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{
-    AccessPolicy, FleetCluster, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest,
-};
+use muster_proto::v1::{AccessPolicy, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest};
 use muster_state::limits;
 use muster_state::selector::{REGION, Selector, TIER};
+use muster_views::cluster::Cluster;
 use prost::Message as _;
 
 use super::plan::Change;
 use super::request::{Request, attributes};
-use crate::cluster::scope::assigned_label_of;
 
 /// Returns the changes that must precede all others. A deletion moves there.
 pub(super) fn prepare(
     changes: &mut [Change],
-    clusters: &BTreeMap<String, FleetCluster>,
+    clusters: &BTreeMap<String, Cluster>,
     policies: &BTreeMap<String, AccessPolicy>,
 ) -> Vec<Change> {
     let (cluster_changes, others): (Vec<_>, Vec<_>) =
@@ -68,14 +66,14 @@ pub(super) fn prepare(
 fn gains_cluster(
     policy: &AccessPolicy,
     cluster_changes: &[&mut Change],
-    clusters: &BTreeMap<String, FleetCluster>,
+    clusters: &BTreeMap<String, Cluster>,
 ) -> bool {
     let Ok(selector) = Selector::parse(&policy.selector) else { return true };
     let mut changed = cluster_changes
         .iter()
         .filter_map(|change| clusters.get(&change.name).zip(attributes(change)));
     changed.any(|(cluster, request)| {
-        !selector.matches(|key| assigned_label_of(cluster, key))
+        !selector.matches(|key| cluster.assigned_label(key))
             && selector.matches(|key| new_label(cluster, request, key))
     })
 }
@@ -100,18 +98,16 @@ fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> 
 }
 
 fn new_label<'a>(
-    cluster: &'a FleetCluster,
+    cluster: &'a Cluster,
     request: &'a SetAttributesRequest,
     key: &str,
 ) -> Option<&'a str> {
     match (key, request.region.as_deref(), request.tier.as_deref()) {
         (REGION, Some(value), _) | (TIER, _, Some(value)) => non_empty(value),
         _ if request.remove_labels.iter().any(|removed| removed == key) => None,
-        _ => request
-            .set_labels
-            .get(key)
-            .map(String::as_str)
-            .or_else(|| assigned_label_of(cluster, key)),
+        _ => {
+            request.set_labels.get(key).map(String::as_str).or_else(|| cluster.assigned_label(key))
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use super::*;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Configuration {
-    clusters: BTreeMap<String, FleetCluster>,
+    clusters: BTreeMap<String, Cluster>,
     policies: BTreeMap<String, AccessPolicy>,
 }
 
@@ -24,7 +24,7 @@ impl Configuration {
             let labels = team.map(|team| ("team".to_owned(), team)).into_iter().collect();
             all.clusters.insert(
                 name.clone(),
-                FleetCluster { tier: pick(&["", "test"]), labels, ..<_>::default() },
+                Cluster { tier: pick(&["", "test"]), labels, ..<_>::default() },
             );
             let policy = AccessPolicy {
                 name: name.clone(),
@@ -56,7 +56,7 @@ impl Configuration {
             for (id, _) in self
                 .clusters
                 .iter()
-                .filter(|(_, it)| selector.matches(|key| assigned_label_of(it, key)))
+                .filter(|(_, it)| selector.matches(|key| it.assigned_label(key)))
             {
                 for role in &policy.roles {
                     grants.extend(

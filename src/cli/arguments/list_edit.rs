@@ -4,6 +4,8 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use muster_state::selector::named_clusters::ClusterChoice;
 
+use crate::client::connect::Server;
+use crate::cluster::ids::split_ids;
 use crate::output::{Exit, Failure};
 
 /// A setting that is a list, with its flags.
@@ -75,14 +77,19 @@ impl List {
 #[derive(Debug, Args)]
 pub(crate) struct ClusterEdit {
     /// Add these clusters to those that are named already.
-    #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "cluster", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ID", conflicts_with = "cluster", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) add_cluster: Vec<String>,
     /// Remove these clusters, and keep the others.
-    #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "cluster")]
+    #[arg(long, value_name = "ID", conflicts_with = "cluster")]
     pub(crate) remove_cluster: Vec<String>,
 }
 
 impl ClusterEdit {
+    pub(crate) async fn split_ids(&mut self, server: &Server) {
+        split_ids(server, &mut self.add_cluster).await;
+        split_ids(server, &mut self.remove_cluster).await;
+    }
+
     pub(crate) fn is_given(&self) -> bool {
         !self.add_cluster.is_empty() || !self.remove_cluster.is_empty()
     }

@@ -20,7 +20,7 @@ use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Remote, request_failure};
 use crate::format::go_format;
-use crate::format::table::{or_dash, table};
+use crate::format::table::Table;
 
 /// List, verify and export the audit log.
 #[derive(Debug, Subcommand)]
@@ -245,31 +245,18 @@ async fn warn_of_incomplete_export(
 }
 
 fn format_records(records: &[AuditRecord], total: u64) -> String {
-    let rows: Vec<_> = records
-        .iter()
-        .map(|record| {
-            let outcome = match (record.refusal.as_str(), record.count) {
-                ("", 0..=1) => "ok".to_owned(),
-                ("", count) => format!("ok x{count}"),
-                (refusal, 0..=1) => refusal.to_owned(),
-                (refusal, count) => format!("{refusal} x{count}"),
-            };
-            [
-                record.sequence.to_string(),
-                go_format::rfc3339_or_nil(record.time.as_ref()),
-                record.principal.clone(),
-                or_dash(&record.peer),
-                record.rpc.clone(),
-                outcome,
-                or_dash(&record.resource),
-            ]
+    let table = Table::of(records)
+        .column("SEQUENCE", |it| it.sequence)
+        .column("TIME", |it| go_format::rfc3339_or_nil(it.time.as_ref()))
+        .column("PRINCIPAL", |it| &it.principal)
+        .column("PEER", |it| &it.peer)
+        .column("RPC", |it| &it.rpc)
+        .column("OUTCOME", |it| {
+            let outcome = if it.refusal.is_empty() { "ok" } else { &it.refusal };
+            if it.count > 1 { format!("{outcome} x{}", it.count) } else { outcome.to_owned() }
         })
-        .collect();
-    format!(
-        "{}{} of {total} records\n",
-        table(["SEQUENCE", "TIME", "PRINCIPAL", "PEER", "RPC", "OUTCOME", "RESOURCE"], &rows),
-        records.len(),
-    )
+        .column("RESOURCE", |it| &it.resource);
+    format!("{}{} of {total} records\n", table.text(), records.len())
 }
 
 #[derive(Serialize)]

@@ -16,7 +16,7 @@ use super::fleet_failure;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::{Remote, read_roots};
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 use crate::output::{Exit, Failure};
 use crate::tls::PEER_CA_NAME;
 
@@ -177,10 +177,11 @@ fn description(found: &DescribeCaResponse) -> String {
 
     let mut clusters: Vec<&ClusterCa> = found.clusters.iter().collect();
     clusters.sort_by_key(|cluster| (cluster.obstacle.is_empty(), !cluster.managed));
-    let row = |it: &ClusterCa| [or_dash(&it.id), state_name(it).to_owned(), or_dash(&it.obstacle)];
-    let rows: Vec<_> = clusters.into_iter().map(row).collect();
-    let text = properties(&lines);
-    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+    let table = Table::of(clusters)
+        .column("CLUSTER", |it| &it.id)
+        .column("STATE", state_name)
+        .column("REASON", |it| &it.obstacle);
+    properties(&lines) + &table.section("")
 }
 
 fn state_name(cluster: &ClusterCa) -> &'static str {

@@ -213,17 +213,17 @@ fn verb(request: &SetAttributesRequest) -> &'static str {
     if request.muted != Some(true) {
         "change"
     } else if sets_attributes {
-        "change and mute"
+        "change and silence"
     } else {
-        "mute"
+        "silence"
     }
 }
 
 /// A line that says for how long the request mutes its clusters, if it does.
 fn muting_text(request: &SetAttributesRequest) -> String {
     match (request.muted, &request.muted_until) {
-        (Some(true), Some(end)) => format!("muted until {}\n", whole_seconds(Some(end))),
-        (Some(true), None) => "muted without an end\n".to_owned(),
+        (Some(true), Some(end)) => format!("silenced until {}\n", whole_seconds(Some(end))),
+        (Some(true), None) => "silenced without an end\n".to_owned(),
         (Some(false) | None, _) => String::new(),
     }
 }

@@ -1,8 +1,9 @@
 //! The conditions of clusters in descriptions and in `muster status`.
 
-use muster_proto::v1::{FleetCluster, Liveness, SummaryResponse};
+use muster_proto::v1::{Liveness, SummaryResponse};
 use muster_system::saturating_cast;
 use muster_text::escape::escape_line;
+use muster_views::cluster::Cluster;
 use muster_views::condition::{LIVENESSES, count_where, describe};
 use muster_views::fleet::liveness_name;
 use muster_views::shell::quote;
@@ -13,7 +14,7 @@ use crate::status::StatusProblem;
 
 /// The liveness with its start and its cause. Values that do not apply are empty.
 pub(crate) fn condition_lines(
-    cluster: &FleetCluster,
+    cluster: &Cluster,
     now: Option<Timestamp>,
 ) -> Vec<(&'static str, String)> {
     let condition = describe(cluster, now);
@@ -23,7 +24,7 @@ pub(crate) fn condition_lines(
     lines
 }
 
-pub(crate) fn next_step_lines(cluster: &FleetCluster) -> Vec<(&'static str, String)> {
+pub(crate) fn next_step_lines(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let Some(step) = describe(cluster, None).next_step else { return Vec::new() };
     vec![
         ("next step", step.advice.to_owned()),
@@ -38,7 +39,8 @@ pub(crate) fn liveness_problems(fleet: &SummaryResponse) -> impl Iterator<Item =
 
 fn paragraph(fleet: &SummaryResponse, liveness: Liveness) -> Option<StatusProblem> {
     let is_up = liveness == Liveness::Up;
-    let shown: Vec<_> = fleet.troubled.iter().filter(|it| it.liveness() == liveness).collect();
+    let mut shown = Cluster::all(fleet.troubled.clone());
+    shown.retain(|cluster| cluster.liveness == liveness);
     let mut lines: Vec<String> = shown.iter().map(|it| cluster_line(it, fleet.time)).collect();
 
     let total = count_where(&fleet.liveness_counts, |it| {
@@ -62,12 +64,12 @@ fn paragraph(fleet: &SummaryResponse, liveness: Liveness) -> Option<StatusProble
 }
 
 /// Such as `critical: payroll is down: object store for 4m10s (incident 7, acknowledged)`.
-fn cluster_line(cluster: &FleetCluster, now: Option<Timestamp>) -> String {
+fn cluster_line(cluster: &Cluster, now: Option<Timestamp>) -> String {
     let text = format!("{} is {}", escape_line(&cluster.id), describe(cluster, now).line());
     let Some(incident) = &cluster.incident else { return text };
     if cluster.recovered {
         return format!("{text} (incident {} ends when it is stable)", incident.id);
     }
-    let acknowledged = if incident.acknowledged { ", acknowledged" } else { "" };
+    let acknowledged = if incident.is_acknowledged { ", acknowledged" } else { "" };
     format!("{}: {text} (incident {}{acknowledged})", incident.severity, incident.id)
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_proto::v1::DescribeRequest;
-use muster_views::fleet::is_own_registration;
+use muster_views::cluster::Cluster;
 use serde::Serialize;
 use tonic::Code;
 
@@ -82,8 +82,8 @@ impl Delete {
             }
             fleet_failure(server, "cannot find the cluster at", &status)
         })?;
-        let cluster = described.cluster.unwrap_or_default();
-        if is_own_registration(&cluster) {
+        let cluster = Cluster::from(described.cluster.unwrap_or_default());
+        if cluster.is_own_registration() {
             return Err(Failure::new(
                 "localhost is Muster's own registration, without which Muster rejects most users",
             ));

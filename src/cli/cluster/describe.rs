@@ -2,13 +2,13 @@
 
 use clap::Args;
 use muster_proto::v1::{
-    DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
+    DescribeRequest, DescribeResponse, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
+use muster_views::cluster::{Cluster, Flag};
+use muster_views::cluster_csv;
 use muster_views::condition::notification_text;
-use muster_views::fleet::{
-    NO_PROBES, csv_table, further_flags, interval_text, marked_labels, marked_region,
-    probe_outcome_name, state_name,
-};
+use muster_views::fleet::{NO_PROBES, probe_outcome_name, state_name};
+use muster_views::label::marked_labels;
 use prost_types::Timestamp;
 use serde::Serialize;
 use tonic::Code;
@@ -16,15 +16,14 @@ use tonic::Code;
 use super::condition::{condition_lines, next_step_lines};
 use super::event::{self, EventJson, event_json};
 use super::format::{FleetFormat, yaml};
-use super::json::{ClusterJson, cluster_json, time_json};
 use super::list::fetch_page;
 use super::{fleet_failure, management, no_match};
 use crate::arguments::name::ClusterId;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
-use crate::format::go_format;
+use crate::format::go_format::{self, time_json};
 use crate::format::relative_time::{ago, in_future, whole_seconds};
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
@@ -51,13 +50,13 @@ impl Describe {
                 return Err(fleet_failure(&server, "cannot describe a cluster of", &status));
             }
         };
-        let cluster = response.cluster.clone().unwrap_or_default();
+        let cluster = Cluster::from(response.cluster.clone().unwrap_or_default());
         output::data(&match self.output {
             FleetFormat::Table | FleetFormat::Wide => format_description(&cluster, &response),
             FleetFormat::Json => output::json_text(description_json(&cluster, &response)),
             FleetFormat::Yaml => yaml(&description_json(&cluster, &response))?,
             FleetFormat::Name => output::lines([&cluster.id]),
-            FleetFormat::Csv => csv_table(&[cluster]),
+            FleetFormat::Csv => cluster_csv::header() + &cluster_csv::rows([&cluster]),
         })
     }
 
@@ -79,7 +78,7 @@ impl Describe {
     }
 }
 
-fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> String {
+fn format_description(cluster: &Cluster, response: &DescribeResponse) -> String {
     let now = response.time.as_ref();
     let mut summary = vec![("id", cluster.id.clone())];
     summary.extend(condition_lines(cluster, response.time));
@@ -87,7 +86,7 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
     summary.extend(
         cluster.incident.as_ref().map(|it| ("incident", format!("{} ({})", it.id, it.severity))),
     );
-    summary.push(("an outage is", notification_text(response)));
+    summary.push(("an outage is", notification_text(cluster, response)));
     summary.retain(|(_, value)| !value.is_empty());
     let lines = [
         summary,
@@ -95,40 +94,25 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
         property_lines(cluster, now),
         management::lines(cluster, now),
     ];
-    let mut text = properties(&lines.concat());
-
-    text.extend(["\n", &probes_table(cluster)]);
-    if let Some(drift) = management::drift_table(cluster, now) {
-        text.extend(["\n", &drift]);
-    }
-    if !response.heartbeats.is_empty() {
-        let rows: Vec<_> =
-            response.heartbeats.iter().map(|record| heartbeat_row(record, now)).collect();
-        text.extend(["\n", &table(["EXPECTED OR RECEIVED", "AGE", "HEARTBEAT"], &rows)]);
-    }
-    if !response.events.is_empty() {
-        let rows: Vec<_> = response.events.iter().map(event::row).collect();
-        text.extend(["\n", &table(event::COLUMNS, &rows)]);
-    }
-    text
+    let heartbeats = Table::of(&response.heartbeats)
+        .column("EXPECTED OR RECEIVED", |it| whole_seconds(it.time.as_ref()))
+        .column("AGE", |it| ago(it.time.as_ref(), now))
+        .column("HEARTBEAT", result_name);
+    let probes = Table::of(&cluster.probes)
+        .column("PROBE", |it| &it.name)
+        .column("RESULT", |it| probe_outcome_name(it.outcome()))
+        .column("DETAIL", |it| &it.detail);
+    [
+        properties(&lines.concat()) + "\n",
+        probes.text_or(&format!("probes: {NO_PROBES}")),
+        management::drift_table(cluster, now).section(""),
+        heartbeats.section(""),
+        event::table(&response.events, FleetFormat::Table).section(""),
+    ]
+    .concat()
 }
 
-fn probes_table(cluster: &FleetCluster) -> String {
-    if cluster.probes.is_empty() {
-        return properties(&[("probes", NO_PROBES.to_owned())]);
-    }
-    let rows = cluster.probes.iter().map(|probe| {
-        [&probe.name, probe_outcome_name(probe.outcome()), &probe.detail].map(or_dash)
-    });
-    table(["PROBE", "RESULT", "DETAIL"], &rows.collect::<Vec<_>>())
-}
-
-fn heartbeat_row(record: &HeartbeatRecord, now: Option<&Timestamp>) -> [String; 3] {
-    let time = record.time.as_ref();
-    [whole_seconds(time), ago(time, now), result_name(record).to_owned()]
-}
-
-fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
+fn health_lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
     let with_age = |time: &Option<Timestamp>| match time {
         None => "never".to_owned(),
         time => {
@@ -137,8 +121,8 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
     };
 
     // The state also counts heartbeats that arrive, and report a problem.
-    let state = state_name(cluster.state());
-    let (state, missed_label) = if cluster.component.is_empty() {
+    let state = state_name(cluster.state);
+    let (state, missed_label) = if cluster.component.is_none() {
         (format!("{state}: {}", cluster.reason), "missed heartbeats")
     } else {
         (format!("{state}, by the number of failed heartbeats"), "failed heartbeats")
@@ -149,17 +133,19 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
         (missed_label, cluster.missed.to_string()),
         ("next state", or_dash(&next_state_text(cluster, now))),
         ("last heartbeat", with_age(&cluster.last_heartbeat)),
-        ("interval", or_dash(&interval_text(cluster))),
-        ("remarks", or_dash(&further_flags(cluster).collect::<Vec<_>>().join(", "))),
-        ("maintenance", or_dash(&maintenance_text(cluster, now))),
-        ("muted", muting_text(cluster, now)),
+        ("interval", or_dash(&cluster.interval_text().unwrap_or_default())),
+        (
+            "remarks",
+            or_dash(&cluster.further_flags().map(Flag::text).collect::<Vec<_>>().join(", ")),
+        ),
+        ("silenced", or_dash(&silences_text(cluster, now))),
     ]
 }
 
-fn next_state_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
+fn next_state_text(cluster: &Cluster, now: Option<&Timestamp>) -> String {
     let Some(time) = &cluster.next_state_at else { return String::new() };
-    let state = state_name(cluster.next_state());
-    let condition = if cluster.agent_problem.is_empty() {
+    let state = state_name(cluster.next_state);
+    let condition = if cluster.agent_problem.is_none() {
         "no heartbeat arrives"
     } else {
         "the problem persists"
@@ -171,26 +157,34 @@ fn next_state_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
     )
 }
 
-fn maintenance_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
-    let Some(until) = &cluster.maintenance_until else { return String::new() };
-    let end = format!("until {} ({})", whole_seconds(Some(until)), in_future(Some(until), now));
-    let parts = [end.as_str(), &cluster.maintenance_name, &cluster.maintenance_reason];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
-}
-
-fn muting_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
-    let end = match cluster.muted_until.as_ref() {
-        _ if !cluster.muted => return "-".to_owned(),
+fn silences_text(cluster: &Cluster, now: Option<&Timestamp>) -> String {
+    let until = |end: Option<&Timestamp>| match end {
         None => "without an end".to_owned(),
-        until => format!("until {} ({})", whole_seconds(until), in_future(until, now)),
+        Some(_) => format!("until {} ({})", whole_seconds(end), in_future(end, now)),
     };
-    if cluster.mute_reason.is_empty() { end } else { format!("{end}: {}", cluster.mute_reason) }
+    let with_details = |parts: &[&str]| {
+        parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+    };
+
+    let mut silences = Vec::new();
+    if let Some(end) = &cluster.maintenance_until {
+        let end = format!("{}, as maintenance", until(Some(end)));
+        silences.push(with_details(&[
+            &end,
+            &cluster.maintenance_name,
+            &cluster.maintenance_reason,
+        ]));
+    }
+    if cluster.muted {
+        silences.push(with_details(&[&until(cluster.muted_until.as_ref()), &cluster.mute_reason]));
+    }
+    silences.join("; ")
 }
 
-fn property_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
+fn property_lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
     let created = cluster.created_at.as_ref();
     vec![
-        ("region", or_dash(&marked_region(cluster))),
+        ("region", or_dash(&cluster.marked_region())),
         ("tier", or_dash(&cluster.tier)),
         ("labels", or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels))),
         ("address", cluster.address.clone()),
@@ -230,7 +224,7 @@ struct HeartbeatJson {
 #[derive(Serialize)]
 struct DescriptionJson<'a> {
     #[serde(flatten)]
-    cluster: ClusterJson<'a>,
+    cluster: &'a Cluster,
     outage_severity: &'a str,
     outage_receivers: &'a [String],
     probes: Vec<ProbeJson<'a>>,
@@ -240,7 +234,7 @@ struct DescriptionJson<'a> {
 
 /// The fields of the cluster, its heartbeats and its events.
 fn description_json<'a>(
-    cluster: &'a FleetCluster,
+    cluster: &'a Cluster,
     response: &'a DescribeResponse,
 ) -> DescriptionJson<'a> {
     let heartbeats = response
@@ -252,7 +246,7 @@ fn description_json<'a>(
         ProbeJson { name: &probe.name, result, detail: &probe.detail }
     });
     DescriptionJson {
-        cluster: cluster_json(cluster),
+        cluster,
         outage_severity: &response.outage_severity,
         outage_receivers: &response.outage_receivers,
         probes: probes.collect(),
@@ -266,7 +260,7 @@ mod tests {
     use expect_test::expect;
 
     use super::super::event::tests::event;
-    use super::super::json::tests::{NOW, ago, late};
+    use super::super::examples::{NOW, ago, late};
     use super::*;
 
     #[test]
@@ -286,16 +280,15 @@ mod tests {
         };
         expect![[r#"
             id:                payroll
-            liveness:          , silenced for another 2h00m
+            liveness:          silenced for another 2h00m
             state:             LATE: 1 heartbeat is missing
             state since:       2021-05-21T19:34:00Z (6m00s ago)
             missed heartbeats: 1
             next state:        MISSING at 2021-05-21T20:34:00Z (in 54m00s) if no heartbeat arrives
             last heartbeat:    2021-05-21T18:19:00Z (1h21m ago)
             interval:          1h00m (learned)
-            remarks:           in maintenance
-            maintenance:       until 2021-05-21T21:40:00Z (in 2h00m)
-            muted:             -
+            remarks:           -
+            silenced:          until 2021-05-21T21:40:00Z (in 2h00m), as maintenance
             region:            eu
             tier:              production
             labels:            env=prod,team=data
@@ -317,8 +310,8 @@ mod tests {
 
             TIME                  TYPE         NOTIFICATION  EVENT
             2021-05-21T19:34:00Z  ClusterLate  -             cluster payroll LATE: one heartbeat is missing
-        "#]].assert_eq(&format_description(&late("payroll"), &response));
-        let value = output::to_json(description_json(&late("payroll"), &response));
+        "#]].assert_eq(&format_description(&late("payroll").into(), &response));
+        let value = output::to_json(description_json(&late("payroll").into(), &response));
         assert_eq!(value["id"], "payroll");
         assert_eq!(value["heartbeats"][0]["result"], "missed");
         assert_eq!(value["events"][0]["type"], "ClusterLate");

@@ -15,17 +15,16 @@ use muster_state::limits::ENROLLMENT_TOKEN_SECONDS_MAX;
 use muster_text::go_duration;
 use muster_views::enrollment::{AgentSetup, uses_text};
 use muster_views::management::attributes_text;
-use prost_types::Timestamp;
 use serde::Serialize;
 
 use super::enroll::Attributes;
-use super::json::time_json;
 use super::{fleet_failure, no_match};
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Format, Remote};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::{in_future, whole_seconds};
-use crate::format::table::{or_dash, table};
+use crate::format::table::Table;
 use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Subcommand)]
@@ -191,25 +190,18 @@ async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failu
     let response = server.call(server.management().list_enrollment_tokens(request)).await;
     let found = response.map_err(|it| fleet_failure(&server, "cannot list the tokens of", &it))?;
 
-    let rows: Vec<_> = found.tokens.iter().map(|it| row(it, found.time.as_ref())).collect();
-    let header = ["ID", "USED", "EXPIRES", "CLUSTER", "ATTRIBUTES", "CREATED BY", "DESCRIPTION"];
-    let text =
-        if rows.is_empty() { "no enrollment tokens\n".to_owned() } else { table(header, &rows) };
+    let text = Table::of(&found.tokens)
+        .column("ID", |it| &it.id)
+        .column("USED", uses_text)
+        .column("EXPIRES", |it| in_future(it.expires_at.as_ref(), found.time.as_ref()))
+        .column("CLUSTER", |it| &it.cluster)
+        .column("ATTRIBUTES", |it| attributes_text(&it.region, &it.tier, &it.labels))
+        .column("CREATED BY", |it| &it.created_by)
+        .column("DESCRIPTION", |it| &it.description)
+        .text_or("no enrollment tokens");
     let ids = found.tokens.iter().map(|token| token.id.clone()).collect();
     let tokens = found.tokens.iter().map(token_json).collect();
     remote.print(Listing::of_table(ids, text, TokensJson { tokens }))
-}
-
-fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
-    [
-        token.id.clone(),
-        uses_text(token),
-        in_future(token.expires_at.as_ref(), now),
-        or_dash(&token.cluster),
-        or_dash(&attributes_text(&token.region, &token.tier, &token.labels)),
-        or_dash(&token.created_by),
-        or_dash(&token.description),
-    ]
 }
 
 #[derive(Serialize)]

@@ -1,33 +1,35 @@
 //! Texts and JSON about one event.
 
 use muster_proto::v1::FleetEvent;
+use muster_views::fleet::event_text;
 pub(super) use muster_views::fleet::{
     EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
 };
 use serde::Serialize;
 
-use super::json::time_json;
+use super::format::FleetFormat;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::whole_seconds;
-use crate::format::table::or_dash;
+use crate::format::table::Table;
 
-pub(super) const COLUMNS: [&str; 4] = ["TIME", "TYPE", "NOTIFICATION", "EVENT"];
-pub(super) const WIDE_COLUMNS: [&str; 8] =
-    ["TIME", "TYPE", "NOTIFICATION", "ID", "SUBJECT", "REGION", "PRINCIPAL", "EVENT"];
-
-pub(super) fn row(event: &FleetEvent) -> [String; 4] {
-    let notification = match (event.severity.as_str(), event.suppressed.as_str()) {
-        ("", "") => "-".to_owned(),
-        ("", reason) => format!("no: {reason}"),
-        (severity, _) => severity.to_owned(),
-    };
-    [whole_seconds(event.time.as_ref()), event.r#type.clone(), notification, event.message.clone()]
-}
-
-pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
-    let [time, kind, notification, message] = row(event);
-    let [id, subject, region, principal] =
-        [&event.id, &event.subject, &event.region, &event.principal].map(|text| or_dash(text));
-    [time, kind, notification, id, subject, region, principal, message]
+/// `format` is that of one of the tables.
+pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetEvent> {
+    let mut table = Table::of(events)
+        .column("TIME", |it| whole_seconds(it.time.as_ref()))
+        .column("TYPE", |it| &it.r#type)
+        .column("NOTIFICATION", |it| match it.suppressed.as_str() {
+            reason if reason.is_empty() || !it.severity.is_empty() => it.severity.clone(),
+            "muted" | "maintenance" => "no: silenced".to_owned(),
+            reason => format!("no: {reason}"),
+        });
+    if format == FleetFormat::Wide {
+        table = table
+            .column("ID", |it| &it.id)
+            .column("SUBJECT", |it| &it.subject)
+            .column("REGION", |it| &it.region)
+            .column("PRINCIPAL", |it| &it.principal);
+    }
+    table.column("EVENT", event_text)
 }
 
 #[derive(Serialize)]
@@ -73,9 +75,8 @@ pub fn event_json(event: &FleetEvent) -> EventJson<'_> {
 pub(super) mod tests {
     use expect_test::expect;
 
-    use super::super::json::tests::ago;
+    use super::super::examples::ago;
     use super::*;
-    use crate::format::table::table;
     use crate::output;
 
     pub(in crate::cluster) fn event(kind: &str, message: &str) -> FleetEvent {
@@ -103,11 +104,11 @@ pub(super) mod tests {
             ..warning.clone()
         };
         expect![[r#"
-            TIME                  TYPE            NOTIFICATION     EVENT
-            2021-05-21T19:34:00Z  ClusterLate     -                cluster payroll LATE: one heartbeat is missing
-            2021-05-21T19:34:00Z  ClusterMissing  warning          cluster payroll MISSING: two heartbeats are missing
-            2021-05-21T19:34:00Z  ClusterMissing  no: maintenance  cluster payroll MISSING: two heartbeats are missing
-        "#]].assert_eq(&table(COLUMNS, &[row(&late), row(&warning), row(&suppressed)]));
+            TIME                  TYPE            NOTIFICATION  EVENT
+            2021-05-21T19:34:00Z  ClusterLate     -             cluster payroll LATE: one heartbeat is missing
+            2021-05-21T19:34:00Z  ClusterMissing  warning       cluster payroll MISSING: two heartbeats are missing
+            2021-05-21T19:34:00Z  ClusterMissing  no: silenced  cluster payroll MISSING: two heartbeats are missing
+        "#]].assert_eq(&table(&[late.clone(), warning, suppressed], FleetFormat::Table).text());
         expect![[r#"
             {
               "count": 0,

@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use clap::Args;
 use muster_base::calendar::TimeInput;
-use muster_proto::v1::{EventsRequest, EventsResponse, FleetCluster, FleetEvent, ListRequest};
+use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent, ListRequest};
 use muster_state::events::{all_kinds, kind_name};
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use muster_system::saturating_cast;
+use muster_views::cluster::Cluster;
 use serde::Serialize;
 use tonic::{Status, Streaming};
 
@@ -17,7 +18,7 @@ use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
 use super::list::fetch_all;
-use super::scope::{Scope, ScopeFlags, label_of};
+use super::scope::{Scope, ScopeFlags};
 use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -107,7 +108,7 @@ impl Events {
 struct EventFilter {
     scope: Scope,
     /// By their IDs. Only a selector needs them.
-    clusters: BTreeMap<String, FleetCluster>,
+    clusters: BTreeMap<String, Cluster>,
 }
 
 impl EventFilter {
@@ -131,7 +132,7 @@ impl EventFilter {
             CLUSTER_ID => Some(event.subject.as_str()),
             REGION if !event.region.is_empty() => Some(event.region.as_str()),
             TIER if !event.tier.is_empty() => Some(event.tier.as_str()),
-            _ => label_of(self.clusters.get(&event.subject)?, key),
+            _ => self.clusters.get(&event.subject)?.label(key),
         })
     }
 
@@ -179,39 +180,29 @@ fn format_events(events: &[FleetEvent], format: FleetFormat) -> Result<String, F
 }
 
 /// Formats events as they arrive.
-enum EventFormatter {
-    Table(GrowingTable<4>),
-    Wide(GrowingTable<8>),
-    Json,
-    Yaml,
-    Name,
-    Csv { needs_header: bool },
+struct EventFormatter {
+    format: FleetFormat,
+    table: GrowingTable,
+    has_started: bool,
 }
 
 impl EventFormatter {
     fn new(format: FleetFormat) -> EventFormatter {
-        match format {
-            FleetFormat::Table => Self::Table(GrowingTable::new(event::COLUMNS)),
-            FleetFormat::Wide => Self::Wide(GrowingTable::new(event::WIDE_COLUMNS)),
-            FleetFormat::Json => Self::Json,
-            FleetFormat::Yaml => Self::Yaml,
-            FleetFormat::Name => Self::Name,
-            FleetFormat::Csv => Self::Csv { needs_header: true },
-        }
+        EventFormatter { format, table: GrowingTable::default(), has_started: false }
     }
 
     fn append(&mut self, events: &[FleetEvent]) -> Result<String, Failure> {
-        let events = events.iter();
-        Ok(match self {
-            Self::Table(table) => table.append(&events.map(event::row).collect::<Vec<_>>()),
-            Self::Wide(table) => table.append(&events.map(event::wide_row).collect::<Vec<_>>()),
-            Self::Json => output::lines(events.map(event_json).map(output::to_json)),
-            Self::Yaml => yaml_documents(events.map(event_json))?,
-            Self::Name => output::lines(events.map(|event| &event.id)),
-            Self::Csv { needs_header } => {
-                let header = std::mem::take(needs_header)
-                    .then(|| muster_text::csv::line(event::CSV_COLUMNS));
-                header.into_iter().chain(events.map(event::csv_line)).collect()
+        let is_first = !std::mem::replace(&mut self.has_started, true);
+        Ok(match self.format {
+            FleetFormat::Table | FleetFormat::Wide => {
+                self.table.append(&event::table(events, self.format))
+            }
+            FleetFormat::Json => output::lines(events.iter().map(event_json).map(output::to_json)),
+            FleetFormat::Yaml => yaml_documents(events.iter().map(event_json))?,
+            FleetFormat::Name => output::lines(events.iter().map(|event| &event.id)),
+            FleetFormat::Csv => {
+                let header = is_first.then(|| muster_text::csv::line(event::CSV_COLUMNS));
+                header.into_iter().chain(events.iter().map(event::csv_line)).collect()
             }
         })
     }

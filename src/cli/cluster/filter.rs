@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use muster_proto::v1::{ClusterFilter, ClusterState, FleetCluster};
+use muster_proto::v1::{ClusterFilter, ClusterState};
 use muster_text::go_duration;
-use muster_views::fleet::{STATES, is_managed};
+use muster_views::cluster::Cluster;
+use muster_views::fleet::STATES;
 
 use crate::arguments::labels::{self, LabelFlag};
 
@@ -59,7 +60,7 @@ pub(crate) struct Selection {
     /// Only clusters that never sent a heartbeat. For all whose heartbeats are missing, use `--state unknown`.
     #[arg(long)]
     silent: bool,
-    /// Only muted clusters; with `--muted=false`, only the others.
+    /// Only clusters with a silence that does not count as maintenance; with `--muted=false`, only the others.
     #[arg(
         long,
         value_name = "BOOL",
@@ -97,11 +98,11 @@ impl Selection {
             && self.managed != Some(false)
     }
 
-    pub(crate) fn admits(&self, cluster: &FleetCluster) -> bool {
+    pub(crate) fn admits(&self, cluster: &Cluster) -> bool {
         cluster.id.starts_with(&self.prefix)
             && (!self.silent || cluster.last_heartbeat.is_none())
             && self.muted.is_none_or(|muted| cluster.muted == muted)
-            && self.managed.is_none_or(|managed| is_managed(cluster) == managed)
+            && self.managed.is_none_or(|managed| cluster.managed == managed)
             && (!self.license_pending || cluster.license_pending)
     }
 }

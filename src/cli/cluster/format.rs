@@ -1,18 +1,17 @@
 //! The output formats of `muster fleet`, and clusters in each of them.
 
 use clap::ValueEnum;
-use muster_proto::v1::{FleetCluster, ListResponse, Liveness};
-use muster_views::condition;
-use muster_views::fleet::{csv_rows, csv_table};
-use muster_views::fleet::{
-    further_flags, interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
-};
+use muster_proto::v1::ListResponse;
+use muster_views::cluster::{Cluster, Flag, SilenceEnd};
+use muster_views::fleet::state_name;
+use muster_views::label::marked_labels;
+use muster_views::{cluster_csv, condition};
 use prost_types::Timestamp;
 use serde::Serialize;
 
-use super::json::{ClusterJson, cluster_json, time_json};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::{ago, in_future};
-use crate::format::table::{GrowingTable, or_dash};
+use crate::format::table::{GrowingTable, Table};
 use crate::output::{self, Exit, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,32 +30,10 @@ pub(super) enum FleetFormat {
     Csv,
 }
 
-pub(super) const COLUMNS: [&str; 9] =
-    ["ID", "STATE", "MISSED", "LAST BEAT", "DUE", "REGION", "VERSION", "TIER", "REASON"];
-
-pub(super) const WIDE_COLUMNS: [&str; 15] = [
-    "ID",
-    "STATE",
-    "MISSED",
-    "LAST BEAT",
-    "DUE",
-    "REGION",
-    "VERSION",
-    "TIER",
-    "LABELS",
-    "INTERVAL",
-    "MAINTENANCE",
-    "AUTH",
-    "MANAGED",
-    "ADDRESS",
-    "REASON",
-];
-
 /// Formats a list page by page, so that a large fleet is never in memory as a whole.
 pub(super) struct ListFormatter {
     format: FleetFormat,
-    table: GrowingTable<9>,
-    wide_table: GrowingTable<15>,
+    table: GrowingTable,
     is_first_page: bool,
     has_headers: bool,
     /// The clusters so far.
@@ -73,23 +50,10 @@ struct ListEndJson {
 }
 
 impl ListFormatter {
-    pub(super) fn new(format: FleetFormat) -> ListFormatter {
-        let table = GrowingTable::new(COLUMNS);
-        let wide_table = GrowingTable::new(WIDE_COLUMNS);
-        ListFormatter {
-            format,
-            table,
-            wide_table,
-            is_first_page: true,
-            has_headers: true,
-            count: 0,
-        }
-    }
-
-    pub(super) fn omit_headers(&mut self) {
-        self.has_headers = false;
-        self.table.omit_header();
-        self.wide_table.omit_header();
+    pub(super) fn new(format: FleetFormat, has_headers: bool) -> ListFormatter {
+        let table =
+            if has_headers { GrowingTable::default() } else { GrowingTable::without_header() };
+        ListFormatter { format, table, is_first_page: true, has_headers, count: 0 }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -98,7 +62,7 @@ impl ListFormatter {
 
     pub(super) fn page(
         &mut self,
-        clusters: &[FleetCluster],
+        clusters: &[Cluster],
         now: Option<&Timestamp>,
     ) -> Result<String, Failure> {
         let is_first_page = std::mem::replace(&mut self.is_first_page, false);
@@ -106,19 +70,17 @@ impl ListFormatter {
         self.count += clusters.len();
 
         Ok(match self.format {
-            FleetFormat::Table => {
-                self.table.append(&clusters.iter().map(|it| row(it, now)).collect::<Vec<_>>())
-            }
-            FleetFormat::Wide => {
-                let rows: Vec<_> = clusters.iter().map(|it| wide_row(it, now)).collect();
-                self.wide_table.append(&rows)
+            FleetFormat::Table | FleetFormat::Wide => {
+                self.table.append(&table(clusters, self.format, now))
             }
             FleetFormat::Json => json_page(clusters, before),
             FleetFormat::Yaml if clusters.is_empty() => String::new(),
             FleetFormat::Yaml => yaml_page(clusters, before)?,
             FleetFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
-            FleetFormat::Csv if is_first_page && self.has_headers => csv_table(clusters),
-            FleetFormat::Csv => csv_rows(clusters),
+            FleetFormat::Csv if is_first_page && self.has_headers => {
+                cluster_csv::header() + &cluster_csv::rows(clusters)
+            }
+            FleetFormat::Csv => cluster_csv::rows(clusters),
         })
     }
 
@@ -149,11 +111,11 @@ impl ListFormatter {
 }
 
 /// Continues the JSON list after `before` clusters. The first cluster opens the document.
-fn json_page(clusters: &[FleetCluster], before: usize) -> String {
+fn json_page(clusters: &[Cluster], before: usize) -> String {
     let mut text = String::new();
     for (position, cluster) in (before..).zip(clusters) {
         let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
-        let item = format!("\n{:#}", output::to_json(cluster_json(cluster)));
+        let item = format!("\n{:#}", output::to_json(cluster));
         text.extend([start, &item.replace('\n', "\n    ")]);
     }
     text
@@ -161,13 +123,12 @@ fn json_page(clusters: &[FleetCluster], before: usize) -> String {
 
 #[derive(Serialize)]
 struct PageJson<'a> {
-    clusters: Vec<ClusterJson<'a>>,
+    clusters: &'a [Cluster],
 }
 
 /// Continues the YAML list after `before` clusters. The key precedes only the first cluster.
-fn yaml_page(clusters: &[FleetCluster], before: usize) -> Result<String, Failure> {
-    let items = clusters.iter().map(cluster_json).collect();
-    let text = yaml(&PageJson { clusters: items })?;
+fn yaml_page(clusters: &[Cluster], before: usize) -> Result<String, Failure> {
+    let text = yaml(&PageJson { clusters })?;
     Ok(match text.split_once('\n') {
         Some((_key, items)) if before > 0 => items.to_owned(),
         _ => text,
@@ -187,70 +148,63 @@ pub(super) fn yaml_documents(
     values.map(|value| Ok(format!("---\n{}", yaml(&value)?))).collect()
 }
 
-pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 9] {
-    [
-        cluster.id.clone(),
-        or_dash(state_name(cluster.state())),
-        cluster.missed.to_string(),
-        ago(cluster.last_heartbeat.as_ref(), now),
-        match cluster.next_state_at.as_ref() {
-            None => "-".to_owned(),
-            at => format!("{} {}", state_name(cluster.next_state()), in_future(at, now)),
-        },
-        or_dash(&cluster.region),
-        or_dash(&cluster.version),
-        or_dash(&cluster.tier),
-        or_dash(&reason(cluster, now)),
-    ]
+/// `format` is that of one of the tables.
+pub(super) fn table<'a>(
+    clusters: impl IntoIterator<Item = &'a Cluster>,
+    format: FleetFormat,
+    now: Option<&Timestamp>,
+) -> Table<&'a Cluster> {
+    let is_wide = format == FleetFormat::Wide;
+    let mut table = Table::of(clusters)
+        .column("ID", |it| &it.id)
+        .column("STATE", |it| state_name(it.state))
+        .column("MISSED", |it| it.missed)
+        .column("LAST BEAT", |it| ago(it.last_heartbeat.as_ref(), now))
+        .optional("DUE", |it| {
+            let due = in_future(Some(&it.next_state_at?), now);
+            Some(format!("{} {due}", state_name(it.next_state)))
+        })
+        .column("REGION", |it| if is_wide { it.marked_region() } else { it.region.clone() })
+        .column("VERSION", |it| &it.version)
+        .column("TIER", |it| &it.tier);
+    if is_wide {
+        table = table
+            .column("LABELS", |it| marked_labels(&it.labels, &it.reported_labels))
+            .optional("INTERVAL", Cluster::interval_text)
+            .optional("SILENCE", |it| match it.silence_end()? {
+                SilenceEnd::At(end) => Some(format!("ends {}", in_future(Some(&end), now))),
+                SilenceEnd::Never => Some("has no end".to_owned()),
+            })
+            .column("AUTH", |it| if it.auth_enabled { "on" } else { "off" })
+            .column("MANAGED", |it| if it.managed { "yes" } else { "no" })
+            .column("ADDRESS", |it| &it.address);
+    }
+    table.column("REASON", |it| reason(it, now))
 }
 
 /// The state only counts failed heartbeats, so the reason starts with the cluster's condition.
-fn reason(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
-    if matches!(cluster.liveness(), Liveness::Up | Liveness::Unspecified) && !cluster.recovered {
-        return remarks(cluster);
+fn reason(cluster: &Cluster, now: Option<&Timestamp>) -> String {
+    if !cluster.has_outage() {
+        return cluster.remarks(Flag::text);
     }
     let condition = condition::describe(cluster, now.copied());
-    let is_news = |flag: &&str| condition.silence.is_none() || *flag != "muted";
-    let flags = further_flags(cluster).filter(is_news).collect::<Vec<_>>().join(", ");
+    let flags = cluster.further_flags().map(Flag::text).collect::<Vec<_>>().join(", ");
     let parts = [condition.line(), condition.cause, flags];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
-}
-
-pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 15] {
-    let [id, state, missed, last_heartbeat, due, _, version, tier, reason] = row(cluster, now);
-    [
-        id,
-        state,
-        missed,
-        last_heartbeat,
-        due,
-        or_dash(&marked_region(cluster)),
-        version,
-        tier,
-        or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels)),
-        or_dash(&interval_text(cluster)),
-        match &cluster.maintenance_until {
-            None => "-".to_owned(),
-            until => format!("ends {}", in_future(until.as_ref(), now)),
-        },
-        if cluster.auth_enabled { "on" } else { "off" }.to_owned(),
-        if is_managed(cluster) { "yes" } else { "no" }.to_owned(),
-        cluster.address.clone(),
-        reason,
-    ]
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
+    use muster_proto::v1::FleetCluster;
     use serde_json::Value;
 
-    use super::super::json::tests::{NOW, healthy, late, lost};
+    use super::super::examples::{NOW, healthy, late, lost};
     use super::*;
 
-    fn clusters() -> Vec<FleetCluster> {
+    fn clusters() -> Vec<Cluster> {
         let new = FleetCluster { id: "=new".to_owned(), ..FleetCluster::default() };
-        vec![lost("lab"), late("payroll"), healthy("web"), new]
+        Cluster::all([lost("lab"), late("payroll"), healthy("web"), new])
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "keeps the callers short")]
@@ -267,8 +221,8 @@ mod tests {
         expected.assert_eq(&format_pages(format, &[shown], &response));
     }
 
-    fn format_pages(format: FleetFormat, pages: &[&[FleetCluster]], last: &ListResponse) -> String {
-        let mut formatter = ListFormatter::new(format);
+    fn format_pages(format: FleetFormat, pages: &[&[Cluster]], last: &ListResponse) -> String {
+        let mut formatter = ListFormatter::new(format, true);
         let pages = pages.iter().map(|page| formatter.page(page, last.time.as_ref()).unwrap());
         pages.collect::<String>() + &formatter.end(last).unwrap()
     }
@@ -296,7 +250,7 @@ mod tests {
             expect![[r#"
                 ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        REASON
                 lab      LOST     5       6h04m ago   -                  -       2.11.6   -           5 heartbeats are missing
-                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  1 heartbeat is missing, in maintenance
+                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  1 heartbeat is missing, silenced
                 web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -
                 =new     -        0       -           -                  -       -        -           -
                 4 of 7 clusters
@@ -305,14 +259,32 @@ mod tests {
         check(
             FleetFormat::Wide,
             expect![[r#"
-                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        LABELS              INTERVAL         MAINTENANCE    AUTH  MANAGED  ADDRESS               REASON
+                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        LABELS              INTERVAL         SILENCE        AUTH  MANAGED  ADDRESS               REASON
                 lab      LOST     5       6h04m ago   -                  -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://lab:30650      5 heartbeats are missing
-                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  env=prod,team=data  1h00m (learned)  ends in 2h00m  off   no       grpc://payroll:30650  1 heartbeat is missing, in maintenance
+                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  env=prod,team=data  1h00m (learned)  ends in 2h00m  off   no       grpc://payroll:30650  1 heartbeat is missing, silenced
                 web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://web:30650      -
-                =new     -        0       -           -                  -       -        -           -                   -                -              off   no                             -
+                =new     -        0       -           -                  -       -        -           -                   -                -              off   no       -                     -
                 4 of 7 clusters
             "#]],
         );
+    }
+
+    #[test]
+    fn the_reason_names_what_the_state_does_not_show() {
+        let reason = |message: FleetCluster| reason(&message.into(), Some(&NOW));
+        assert_eq!(reason(healthy("a")), "");
+        assert_eq!(reason(FleetCluster { muted: true, ..healthy("a") }), "silenced");
+        assert_eq!(reason(FleetCluster { restarting: true, ..healthy("a") }), "restarting");
+        let muted = FleetCluster { muted: true, suppressed: true, ..lost("a") };
+        assert_eq!(reason(muted), "5 heartbeats are missing, silenced, no incident");
+
+        let problem = "the agent runs, but reports: pachd is down";
+        let reported = FleetCluster {
+            reason: problem.to_owned(),
+            agent_problem: "pachd is down".to_owned(),
+            ..healthy("a")
+        };
+        assert_eq!(reason(reported), problem);
     }
 
     #[test]

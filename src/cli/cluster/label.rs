@@ -5,6 +5,7 @@ use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRe
 
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
+use super::ids::split_ids;
 use super::list::fetch_page;
 use super::no_match;
 use super::update::show_changes;
@@ -17,7 +18,7 @@ pub(crate) struct Label {
     /// of IDs, a filter can select the clusters.
     #[arg(required = true, value_name = "ID|KEY=VALUE|KEY-")]
     words: Vec<String>,
-    #[arg(long = "cluster", value_name = "ID", value_delimiter = ',', hide = true)]
+    #[arg(long = "cluster", value_name = "ID", hide = true)]
     flagged_ids: Vec<String>,
     #[command(flatten)]
     options: ChangeOptions,
@@ -27,10 +28,12 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let (ids, changes) = split_words(&self.words)?;
-        let filter = Some(targets([self.flagged_ids, ids].concat(), self.filter.to_message())?);
+        let filter = targets([&*self.flagged_ids, &ids].concat(), self.filter.to_message())?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut self.flagged_ids).await;
+        let filter = Some(ClusterFilter { ids: [self.flagged_ids, ids].concat(), ..filter });
         no_match::warn_of_filter(&server, &self.filter.to_message()).await;
         for key in &changes.remove_labels {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 use muster_proto::v1::{
-    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, Liveness,
+    ClusterFilter, ClusterState, ListOrder, ListRequest, ListResponse, Liveness,
 };
+use muster_views::cluster::Cluster;
 use muster_views::fleet::STATES;
 use muster_views::urgency::{self, ListPart, OutagePhase};
 
 use super::filter::{Filter, Selection};
 use super::format::{FleetFormat, ListFormatter};
+use super::ids::split_ids;
 use super::{fleet_failure, no_match, watch};
 use crate::arguments::listing::Headers;
 use crate::client::connect::{Invocation, Server};
@@ -20,7 +22,7 @@ use crate::output::{self, Failure};
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Only the clusters with these IDs, such as `payroll,search`.
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    #[arg(long, value_name = "ID")]
     cluster: Vec<String>,
     #[command(flatten)]
     selection: Selection,
@@ -47,7 +49,7 @@ pub(crate) struct List {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Order {
-    /// Critical problems first, then other problems, recovered clusters, healthy ones, and muted ones.
+    /// Critical problems first, then other problems, recovered clusters, healthy ones, and those that are silenced without maintenance.
     Urgency,
     /// The most severe state first, then by ID.
     Severity,
@@ -56,11 +58,11 @@ pub(super) enum Order {
 
 impl Order {
     /// Clusters with the same rank are ordered by ID.
-    pub(super) fn rank(self, cluster: &FleetCluster) -> (ListPart, Option<usize>) {
-        let severity = STATES.iter().position(|it| *it == cluster.state());
+    pub(super) fn rank(self, cluster: &Cluster) -> (ListPart, Option<usize>) {
+        let severity = STATES.iter().position(|it| *it == cluster.state);
         match self {
             Order::Urgency => {
-                (urgency::of_cluster(cluster.urgency(), outage_phase(cluster)), severity)
+                (urgency::of_cluster(cluster.urgency, outage_phase(cluster)), severity)
             }
             Order::Severity => (ListPart::Other, severity),
             Order::Id => (ListPart::Other, None),
@@ -68,8 +70,8 @@ impl Order {
     }
 }
 
-fn outage_phase(cluster: &FleetCluster) -> OutagePhase {
-    match cluster.liveness() {
+fn outage_phase(cluster: &Cluster) -> OutagePhase {
+    match cluster.liveness {
         _ if cluster.last_heartbeat.is_none() => OutagePhase::None,
         Liveness::Down => OutagePhase::Down,
         Liveness::Unknown => OutagePhase::Unknown,
@@ -79,12 +81,17 @@ fn outage_phase(cluster: &FleetCluster) -> OutagePhase {
 }
 
 impl List {
-    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         if self.watch {
+            // A watch waits for its server, so it connects here only if it has to.
+            if self.cluster.iter().any(|ids| ids.contains(',')) {
+                split_ids(&self.connection.connect(invocation).await?, &mut self.cluster).await;
+            }
             return watch::run(&self, invocation).await;
         }
 
         let server = self.connection.connect(invocation).await?;
+        split_ids(&server, &mut self.cluster).await;
         no_match::warn_of_filter(&server, &self.filter()).await;
 
         let limit = self.limit.unwrap_or(usize::MAX);
@@ -92,20 +99,18 @@ impl List {
         let filters_locally = self.selection.needs_details();
 
         let mut request = self.request();
-        let mut formatter = ListFormatter::new(self.output);
-        if self.headers.no_headers {
-            formatter.omit_headers();
-        }
+        let mut formatter = ListFormatter::new(self.output, !self.headers.no_headers);
         loop {
             let missing = limit - formatter.count();
             if !filters_locally {
                 request.page_size = u32::try_from(missing.max(1)).unwrap_or(0);
             }
             let mut page = fetch_page(&server, request.clone()).await?;
-            page.clusters.retain(|cluster| self.shows(cluster));
-            page.clusters.truncate(missing);
+            let mut clusters = Cluster::all(page.clusters.drain(..));
+            clusters.retain(|cluster| self.shows(cluster));
+            clusters.truncate(missing);
 
-            if output::stream(&formatter.page(&page.clusters, page.time.as_ref())?)?.is_break() {
+            if output::stream(&formatter.page(&clusters, page.time.as_ref())?)?.is_break() {
                 return Ok(());
             }
             if page.next_page_token.is_empty() || formatter.count() >= limit {
@@ -143,7 +148,7 @@ impl List {
     }
 
     /// Whether a cluster matches the conditions that are not in the filter.
-    pub(crate) fn shows(&self, cluster: &FleetCluster) -> bool {
+    pub(crate) fn shows(&self, cluster: &Cluster) -> bool {
         self.selection.admits(cluster)
     }
 }
@@ -152,11 +157,11 @@ impl List {
 pub(super) async fn fetch_all(
     server: &Server,
     mut request: ListRequest,
-) -> Result<Vec<FleetCluster>, Failure> {
+) -> Result<Vec<Cluster>, Failure> {
     let mut clusters = Vec::new();
     loop {
         let page = fetch_page(server, request.clone()).await?;
-        clusters.extend(page.clusters);
+        clusters.extend(Cluster::all(page.clusters));
         if page.next_page_token.is_empty() {
             return Ok(clusters);
         }

@@ -10,10 +10,12 @@ pub mod enroll;
 pub(crate) mod enrollment_token;
 pub mod event;
 pub(crate) mod events;
+#[cfg(test)]
+pub(crate) mod examples;
 pub(crate) mod filter;
 mod follow;
 mod format;
-pub(crate) mod json;
+pub(crate) mod ids;
 pub(crate) mod label;
 pub(crate) mod list;
 mod management;

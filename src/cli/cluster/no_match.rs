@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
+use muster_proto::v1::{ClusterFilter, ListRequest};
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_views::cluster::Cluster;
 use muster_views::shell::quote;
 pub(crate) use muster_views::similar::closest;
 use muster_views::similar::region_in_other_case;
 
-use super::scope::label_of;
 use crate::client::connect::Server;
 use crate::output::{self, Failure};
 
@@ -74,7 +74,7 @@ pub(crate) async fn warn_of_value(server: &Server, key: &str, value: &str) {
     }
 
     let all = list(server, ClusterFilter::default(), 0).await.unwrap_or_default();
-    let known: BTreeSet<&str> = all.iter().filter_map(|cluster| label_of(cluster, key)).collect();
+    let known: BTreeSet<&str> = all.iter().filter_map(|cluster| cluster.label(key)).collect();
     let longer = known.iter().copied().find(|it| it.starts_with(value));
     let advice = match closest(value, known.iter().copied()).or(longer) {
         Some(similar) => format!("; the closest is {similar:?}"),
@@ -121,10 +121,10 @@ async fn matches_none(server: &Server, selector: &str) -> bool {
 
 /// The first page. None after a failure: the command itself reports an invalid selector or a missing
 /// permission.
-async fn list(server: &Server, filter: ClusterFilter, page_size: u32) -> Option<Vec<FleetCluster>> {
+async fn list(server: &Server, filter: ClusterFilter, page_size: u32) -> Option<Vec<Cluster>> {
     let request = ListRequest { filter: Some(filter), page_size, ..ListRequest::default() };
     let page = server.call(server.fleet().list(request)).await.ok()?;
-    Some(page.clusters)
+    Some(Cluster::all(page.clusters))
 }
 
 /// The failure for an unknown name, with the command for the most similar of the `known` ones.
@@ -141,7 +141,7 @@ pub(crate) fn unknown_name<'a>(
 }
 
 /// The label that most resembles the first term of the selector that no cluster has.
-fn closest_label(selector: &str, clusters: &[FleetCluster]) -> Option<String> {
+fn closest_label(selector: &str, clusters: &[Cluster]) -> Option<String> {
     let mut labels = BTreeSet::new();
     for cluster in clusters {
         let own = cluster.labels.iter().map(|(key, value)| (key.as_str(), value));
@@ -163,10 +163,10 @@ mod tests {
 
     #[test]
     fn the_mistyped_term_gets_the_suggestion() {
-        let clusters = ["production", "dev"].map(|tier| FleetCluster {
+        let clusters = ["production", "dev"].map(|tier| Cluster {
             region: "eu".to_owned(),
             tier: tier.to_owned(),
-            ..FleetCluster::default()
+            ..Cluster::default()
         });
         assert_eq!(closest_label("region=eu,tier=prod", &clusters).unwrap(), "tier=production");
         assert_eq!(closest_label("region in (EU)", &clusters).unwrap(), "region=eu");

@@ -6,13 +6,13 @@ use muster_proto::v1::{DeclareOutageRequest, Outage as OutageMessage};
 use muster_state::selector::REGION;
 use serde::Serialize;
 
-use super::json::time_json;
 use super::{fleet_failure, no_match};
 use crate::arguments::times::past_period;
 use crate::client::connect::Invocation;
 use crate::client::remote::Remote;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::whole_seconds;
-use crate::output::Failure;
+use crate::output::{Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Outage {
@@ -22,7 +22,7 @@ pub(crate) struct Outage {
     /// End of the outage, in the same formats. It must not be in the future.
     #[arg(long, value_name = "TIME")]
     until: TimeInput,
-    /// Only for the clusters of this region.
+    /// Only for the clusters of this region. For several regions, repeat the command.
     #[arg(long, default_value = "", hide_default_value = true)]
     region: String,
     #[command(flatten)]
@@ -38,6 +38,12 @@ struct OutageJson<'a> {
 
 impl Outage {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        if self.region.contains(',') {
+            return Err(Failure::new("an outage is declared for one region, or for all")
+                .hint("repeat the command for each region, or omit --region")
+                .exit(Exit::Usage));
+        }
+
         let period = past_period(Some(self.from), Some(self.until), &invocation.environment);
         let (start, end) = period.start.zip(period.end).unwrap_or_default();
         let outage =

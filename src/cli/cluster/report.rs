@@ -10,8 +10,8 @@ use prost_types::Timestamp;
 use tonic::Code;
 
 use super::filter::{Filter, Selection};
+use super::ids::split_ids;
 use super::report_format::{downtimes_table, report_json, report_table};
-use super::scope::split_ids;
 use super::{fleet_failure, list, no_match};
 use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
@@ -61,7 +61,8 @@ enum ReportFormat {
 impl Report {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        self.ids.extend(split_ids(&server, &self.flagged_ids).await);
+        split_ids(&server, &mut self.flagged_ids).await;
+        self.ids.append(&mut self.flagged_ids);
         no_match::warn_of_filter(&server, &self.filter.to_message()).await;
 
         let period = past_period(self.since, self.until, &invocation.environment);

@@ -2,43 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, LicenseUse, ReportResponse};
+use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, ReportResponse};
 use muster_text::format_duration;
 use muster_views::availability::{
     confirmed_downtime, covered_until, milliseconds, percent, report_state,
 };
+use muster_views::license::License;
 use serde::Serialize;
 
-use super::json::time_json;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::{milliseconds_between, whole_seconds};
-use crate::format::table::{or_dash, properties, table};
-
-const COLUMNS: [&str; 11] = [
-    "ID",
-    "STATE",
-    "AVAILABILITY",
-    "DOWNTIME",
-    "UNKNOWN",
-    "TIMES",
-    "PLANNED",
-    "SINCE",
-    "REGION",
-    "TIER",
-    "VERSION",
-];
+use crate::format::table::{Table, or_dash, properties};
 
 pub(super) fn report_table(report: &ReportResponse) -> String {
     let [since, until] = [&report.since, &report.until].map(|it| whole_seconds(it.as_ref()));
+    let license = report.license.clone().map(License::from);
     let summary = properties(&[
         ("period", format!("{since} to {until}")),
         ("clusters", count_text(report)),
         ("muster", or_dash(&report.muster.as_ref().and_then(muster_text).unwrap_or_default())),
-        ("license", or_dash(&report.license.as_ref().map(license_text).unwrap_or_default())),
+        ("license", or_dash(&license.map(license_text).unwrap_or_default())),
     ]);
-    let clusters: Vec<_> = report.clusters.iter().map(row).collect();
-    let versions = versions(report).into_iter();
-    let versions: Vec<_> = versions.map(|(it, count)| [or_dash(it), count.to_string()]).collect();
-    [table(COLUMNS, &clusters), table(["VERSION", "CLUSTERS"], &versions), summary].join("\n")
+    let clusters = Table::of(&report.clusters)
+        .column("ID", |it| &it.id)
+        .column("STATE", report_state)
+        .optional("AVAILABILITY", |it| it.availability?.up_ppm.map(percent_text))
+        .optional("DOWNTIME", |it| Some(duration(confirmed_downtime(&it.availability?))))
+        .optional("UNKNOWN", |it| Some(duration(it.availability?.unknown_time)))
+        .optional("TIMES", |it| Some(it.availability?.downtimes))
+        .optional("PLANNED", |it| Some(duration(it.availability?.planned_downtime)))
+        .optional("SINCE", |it| Some(whole_seconds(it.availability?.since.as_ref())))
+        .column("REGION", |it| &it.region)
+        .column("TIER", |it| &it.tier)
+        .column("VERSION", |it| &it.version);
+    let versions = Table::of(versions(report))
+        .column("VERSION", |(version, _)| version)
+        .column("CLUSTERS", |(_, clusters)| clusters);
+    [clusters.text(), versions.text(), summary].join("\n")
 }
 
 /// The registered clusters of the fleet, without Muster's own registration.
@@ -67,27 +67,6 @@ fn percent_text(ppm: u32) -> String {
     format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10)
 }
 
-fn row(cluster: &ClusterReport) -> [String; 11] {
-    let figures = cluster.availability.map(|it| {
-        [
-            it.up_ppm.map(percent_text).unwrap_or_default(),
-            duration(confirmed_downtime(&it)),
-            duration(it.unknown_time),
-            it.downtimes.to_string(),
-            duration(it.planned_downtime),
-            whole_seconds(it.since.as_ref()),
-        ]
-    });
-    let [percent, down, unknown, times, planned, since] = figures.unwrap_or_default();
-    let id = cluster.id.as_str();
-    let state = report_state(cluster);
-    let region = &cluster.region;
-    let tier = &cluster.tier;
-    let version = &cluster.version;
-    [id, state, &percent, &down, &unknown, &times, &planned, &since, region, tier, version]
-        .map(or_dash)
-}
-
 fn duration(duration: Option<prost_types::Duration>) -> String {
     match milliseconds(duration) {
         None | Some(0) => "0s".to_owned(),
@@ -95,10 +74,11 @@ fn duration(duration: Option<prost_types::Duration>) -> String {
     }
 }
 
-fn license_text(license: &LicenseUse) -> String {
-    let LicenseUse { state, expires, clusters, max_clusters, .. } = license;
+fn license_text(license: License) -> String {
+    let License { state, expires, clusters, max_clusters, .. } = license;
+    let state = state.name();
     if expires.is_none() {
-        return state.clone();
+        return state.to_owned();
     }
     let limit = max_clusters.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
     format!("{state}, {clusters} of {limit} clusters, expiry {}", whole_seconds(expires.as_ref()))
@@ -125,16 +105,8 @@ pub(super) struct ReportJson<'a> {
     total: u64,
     clusters: Vec<ClusterJson<'a>>,
     versions: Vec<VersionJson<'a>>,
-    license: Option<LicenseJson<'a>>,
+    license: Option<License>,
     muster: Option<ClusterJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct LicenseJson<'a> {
-    state: &'a str,
-    expires: Option<String>,
-    clusters: u64,
-    max_clusters: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -147,12 +119,7 @@ pub(super) fn report_json(report: &ReportResponse) -> ReportJson<'_> {
     let clusters = report.clusters.iter().map(|cluster| cluster_json(cluster, report));
     let versions = versions(report).into_iter();
     let versions = versions.map(|(version, count)| VersionJson { version, clusters: count });
-    let license = report.license.as_ref().map(|it| LicenseJson {
-        state: &it.state,
-        expires: time_json(it.expires.as_ref()),
-        clusters: it.clusters,
-        max_clusters: it.max_clusters,
-    });
+    let license = report.license.clone().map(License::from);
     ReportJson {
         since: time_json(report.since.as_ref()),
         until: time_json(report.until.as_ref()),
@@ -250,34 +217,34 @@ fn downtime_json(downtime: &ClusterDowntime) -> DowntimeJson<'_> {
 
 /// Empty if there was no downtime.
 pub(super) fn downtimes_table(report: &ReportResponse) -> String {
+    // The length of an old day's total is not the time between its start and its end.
     let mut rows = Vec::new();
     for cluster in &report.clusters {
         for day in &cluster.daily_totals {
-            let start = whole_seconds(day.start.as_ref());
             let cause = format!(
                 "total of that day; also {} unknown and {} planned",
                 duration(day.unknown_time),
                 duration(day.planned_downtime)
             );
-            let down = duration(day.confirmed_downtime);
-            rows.push([&cluster.id, &start, &down, "no", &cause].map(or_dash));
+            let total = ClusterDowntime { start: day.start, cause, ..ClusterDowntime::default() };
+            rows.push((&cluster.id, total, duration(day.confirmed_downtime)));
         }
 
         let mut periods: Vec<_> = cluster.downtimes.iter().chain(&cluster.excused).collect();
         periods.sort_by_key(|period| period.start.map(|start| (start.seconds, start.nanos)));
-        for downtime in periods {
-            let start = downtime.start.unwrap_or_default();
-            let duration = match &downtime.end {
-                Some(end) => format_duration(milliseconds_between(&start, end)),
+        for period in periods {
+            let length = match period.start.zip(period.end) {
+                Some((start, end)) => format_duration(milliseconds_between(&start, &end)),
                 None => "ongoing".to_owned(),
             };
-            let start = whole_seconds(Some(&start));
-            let planned = if downtime.planned { "yes" } else { "no" };
-            rows.push([&cluster.id, &start, &duration, planned, &downtime.cause].map(or_dash));
+            rows.push((&cluster.id, period.clone(), length));
         }
     }
-    if rows.is_empty() {
-        return String::new();
-    }
-    format!("\n{}", table(["ID", "DOWN SINCE", "DURATION", "PLANNED", "CAUSE"], &rows))
+    Table::of(&rows)
+        .column("ID", |(id, ..)| id)
+        .column("DOWN SINCE", |(_, period, _)| whole_seconds(period.start.as_ref()))
+        .column("DURATION", |(.., length)| length)
+        .column("PLANNED", |(_, period, _)| if period.planned { "yes" } else { "no" })
+        .column("CAUSE", |(_, period, _)| &period.cause)
+        .section("")
 }

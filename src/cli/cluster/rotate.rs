@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{
-    ClusterFilter, FleetCluster, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
-};
+use muster_proto::v1::{ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse};
 use muster_system::saturating_cast;
 use muster_text::go_duration;
-use muster_views::fleet::is_managed;
+use muster_views::cluster::Cluster;
 use serde::Serialize;
 use tonic::Status;
 
 use super::change::{Mode, Plan, check_found, targets};
 use super::filter::Filter;
+use super::ids::split_ids;
 use super::management::is_rotating;
 use super::{fleet_failure, no_match, sample};
 use crate::arguments::confirm::ConfirmOptions;
@@ -28,13 +27,7 @@ pub(crate) struct RotateSecrets {
     /// IDs of the clusters. Instead, a filter or `--all` can select them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    #[arg(
-        long = "cluster",
-        value_name = "ID",
-        value_delimiter = ',',
-        hide = true,
-        conflicts_with = "all"
-    )]
+    #[arg(long = "cluster", value_name = "ID", hide = true, conflicts_with = "all")]
     flagged_ids: Vec<String>,
     /// All managed clusters.
     #[arg(long, conflicts_with = "ids")]
@@ -59,12 +52,15 @@ struct RotationJson<'a> {
 
 impl RotateSecrets {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let RotateSecrets { ids, flagged_ids, all, wait, options, filter } = self;
+        let RotateSecrets { ids, mut flagged_ids, all, wait, options, filter } = self;
         let filter = filter.to_message();
         let all = all && filter == ClusterFilter::default();
-        let mut filter = if all { filter } else { targets([flagged_ids, ids].concat(), filter)? };
+        let mut filter =
+            if all { filter } else { targets([&*flagged_ids, &ids].concat(), filter)? };
 
         let server = options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut flagged_ids).await;
+        filter.ids = [flagged_ids, ids].concat();
         no_match::warn_of_filter(&server, &ClusterFilter { ids: Vec::new(), ..filter.clone() })
             .await;
         let planned = send(&server, &filter, Mode::DryRun).await?;
@@ -85,7 +81,7 @@ impl RotateSecrets {
             if plan.clusters > 1 {
                 let question = format!("This will rotate the secrets of {}", plan.text());
                 let managed =
-                    async || matching(&server, &filter, is_managed).await.map_err(unlisted);
+                    async || matching(&server, &filter, |it| it.managed).await.map_err(unlisted);
                 let ids = managed().await?;
                 options
                     .confirm(&question, &shown, Box::pin(managed()), |current| *current == ids)
@@ -162,13 +158,13 @@ async fn send(
 async fn matching(
     server: &Server,
     filter: &ClusterFilter,
-    test: fn(&FleetCluster) -> bool,
+    test: fn(&Cluster) -> bool,
 ) -> Result<Vec<String>, Status> {
     let mut request = ListRequest { filter: Some(filter.clone()), ..ListRequest::default() };
     let mut ids = Vec::new();
     loop {
         let page = server.call(server.fleet().list(request.clone())).await?;
-        ids.extend(page.clusters.into_iter().filter(test).map(|it| it.id));
+        ids.extend(Cluster::all(page.clusters).into_iter().filter(test).map(|it| it.id));
         if page.next_page_token.is_empty() {
             return Ok(ids);
         }

@@ -1,10 +1,11 @@
 //! The clusters to which a list of other things is narrowed, such as incidents, events or silences.
 
 use clap::Args;
-use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
-use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
-use muster_views::fleet::is_own_registration;
+use muster_proto::v1::{ClusterFilter, ListRequest};
+use muster_state::selector::{CLUSTER_ID, Selector};
+use muster_views::cluster::Cluster;
 
+use super::ids::split_ids;
 use super::list::fetch_all;
 use super::no_match;
 use crate::arguments::labels::{self, AttributeFlags};
@@ -44,7 +45,8 @@ impl ScopeFlags {
         let selector = Selector::parse(&labels).map_err(|_| {
             Failure::new("the selector must be like team=data,tier=production").exit(Exit::Usage)
         })?;
-        let mut ids = split_ids(server, &self.cluster).await;
+        let mut ids = self.cluster.clone();
+        split_ids(server, &mut ids).await;
         ids.retain(|id| !id.is_empty());
 
         no_match::warn_of_ids(server, &ids).await;
@@ -88,7 +90,7 @@ impl Scope {
     }
 
     /// The registered clusters in this scope, without Muster itself.
-    pub(crate) async fn clusters(&self, server: &Server) -> Result<Vec<FleetCluster>, Failure> {
+    pub(crate) async fn clusters(&self, server: &Server) -> Result<Vec<Cluster>, Failure> {
         let filter = ClusterFilter {
             ids: self.ids.clone(),
             selector: self.labels.clone(),
@@ -96,42 +98,7 @@ impl Scope {
         };
         let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
         let mut clusters = fetch_all(server, request).await?;
-        clusters.retain(|cluster| !is_own_registration(cluster));
+        clusters.retain(|cluster| !cluster.is_own_registration());
         Ok(clusters)
     }
-}
-
-/// The IDs in the values of `--cluster`. Commas separate them, unless they are part of a registered ID.
-pub(super) async fn split_ids(server: &Server, values: &[String]) -> Vec<String> {
-    let mut ids = Vec::new();
-    for value in values {
-        let whole = std::slice::from_ref(value);
-        if value.contains(',') && !no_match::unknown_ids(server, whole).await.is_empty() {
-            ids.extend(value.split(',').map(|id| id.trim().to_owned()));
-        } else {
-            ids.push(value.clone());
-        }
-    }
-    ids
-}
-
-/// The value that a selector sees for this key.
-pub(crate) fn label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
-    let attribute = match key {
-        CLUSTER_ID => &cluster.id,
-        REGION => &cluster.region,
-        TIER => &cluster.tier,
-        _ => return cluster.labels.get(key).map(String::as_str),
-    };
-    if attribute.is_empty() { None } else { Some(attribute) }
-}
-
-/// As [`label_of`], but without what only the agent reports, which policies ignore.
-pub(crate) fn assigned_label_of<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
-    let is_reported = match key {
-        CLUSTER_ID | TIER => false,
-        REGION => cluster.region_reported,
-        _ => cluster.reported_labels.iter().any(|reported| reported == key),
-    };
-    if is_reported { None } else { label_of(cluster, key) }
 }

@@ -4,21 +4,23 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_base::calendar::Zone;
-use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
+use muster_proto::v1::MaintenanceWindow;
+use muster_proto::v1::{ListRequest, SetAttributesRequest};
 use muster_state::selector::{REGION, TIER};
 use muster_system::saturating_cast;
 use muster_text::{format_duration, go_duration};
-use muster_views::fleet::{is_own_registration, labels_text};
+use muster_views::cluster::Cluster;
 use prost_types::Timestamp;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
 use super::fleet_failure;
+use super::ids::split_ids;
 use super::list::fetch_page;
-use super::scope::split_ids;
 use crate::client::connect::{Invocation, Server};
 use crate::format::changes::{Settings, changes};
 use crate::output::{self, Failure};
+use crate::silence;
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
@@ -98,7 +100,7 @@ impl Update {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut filter = targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        filter.ids = split_ids(&server, &filter.ids).await;
+        split_ids(&server, &mut filter.ids).await;
         if filter.ids.is_empty()
             && let Some(doubt) = self.changes.likely_filter()
         {
@@ -141,13 +143,33 @@ pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest
         ..ListRequest::default()
     };
     // The change itself reports an invalid filter or a missing permission.
-    let Ok(mut page) = fetch_page(server, list).await else { return };
+    let Ok(page) = fetch_page(server, list).await else { return };
+    let mut clusters = Cluster::all(page.clusters);
     // Only its ID selects Muster's own registration.
     if request.filter.as_ref().is_none_or(|filter| filter.ids.is_empty()) {
-        page.clusters.retain(|cluster| !is_own_registration(cluster));
+        clusters.retain(|cluster| !cluster.is_own_registration());
     }
 
-    for old in page.clusters.into_iter().map(with_only_own_mute) {
+    let mut caller = String::new();
+    if request.muted.is_some() {
+        caller = silence::fetch(server, "").await.unwrap_or_default().caller;
+    }
+
+    for cluster in clusters {
+        let is_of_colleague =
+            |it: &&MaintenanceWindow| is_mute(it) && !it.author.is_empty() && it.author != caller;
+        if request.muted == Some(false) {
+            for other in cluster.silences.iter().filter(is_of_colleague) {
+                let (id, author) = (&cluster.id, &other.author);
+                output::write_stderr_line(&format!(
+                    "warning: this also ends the silence of {id} by {author}"
+                ));
+            }
+        }
+
+        // A new mute replaces only that of the same author.
+        let old =
+            with_only_mute(cluster, |it| request.muted != Some(true) || !is_of_colleague(&it));
         let lines = changes(
             &settings(&old, request, zone),
             &settings(&changed(&old, request), request, zone),
@@ -159,22 +181,30 @@ pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest
 }
 
 /// A silence with a name can mute the cluster too, but an update of the cluster does not change that one.
-pub(crate) fn with_only_own_mute(cluster: FleetCluster) -> FleetCluster {
-    let mutings = || cluster.silences.iter().filter(|it| it.maintenance == Some(false));
-    if mutings().next().is_none() {
-        return cluster;
-    }
-    let own = mutings().find(|it| it.name.is_empty()).cloned();
-    let muted = own.is_some();
-    let own = own.unwrap_or_default();
-    FleetCluster { muted, muted_until: own.end, mute_reason: own.reason, ..cluster }
+pub(crate) fn with_only_own_mute(cluster: Cluster) -> Cluster {
+    with_only_mute(cluster, |_| true)
 }
 
-fn changed(cluster: &FleetCluster, request: &SetAttributesRequest) -> FleetCluster {
+fn with_only_mute(cluster: Cluster, is_meant: impl Fn(&MaintenanceWindow) -> bool) -> Cluster {
+    if cluster.silences.iter().all(|it| it.maintenance != Some(false)) {
+        return cluster;
+    }
+    let meant = cluster.silences.iter().find(|it| is_mute(it) && is_meant(it)).cloned();
+    let muted = meant.is_some();
+    let meant = meant.unwrap_or_default();
+    Cluster { muted, muted_until: meant.end, mute_reason: meant.reason, ..cluster }
+}
+
+/// Whether `--mute` has started the silence.
+fn is_mute(silence: &MaintenanceWindow) -> bool {
+    silence.maintenance == Some(false) && silence.name.is_empty()
+}
+
+fn changed(cluster: &Cluster, request: &SetAttributesRequest) -> Cluster {
     let mut cluster = cluster.clone();
     cluster.region = request.region.clone().unwrap_or(cluster.region);
     cluster.tier = request.tier.clone().unwrap_or(cluster.tier);
-    cluster.interval = request.interval.or(cluster.interval);
+    cluster.interval = request.interval.and_then(|it| it.try_into().ok()).or(cluster.interval);
     cluster.labels.extend(request.set_labels.clone());
     cluster.labels.retain(|key, _| {
         !request.remove_labels.contains(key) || cluster.reported_labels.contains(key)
@@ -187,12 +217,12 @@ fn changed(cluster: &FleetCluster, request: &SetAttributesRequest) -> FleetClust
     cluster
 }
 
-fn settings(cluster: &FleetCluster, request: &SetAttributesRequest, zone: Zone) -> Settings {
+fn settings(cluster: &Cluster, request: &SetAttributesRequest, zone: Zone) -> Settings {
     let interval =
-        match cluster.interval.filter(|_| request.interval.is_some()).map(|it| it.seconds) {
+        match cluster.interval.filter(|_| request.interval.is_some()).map(|it| it.as_secs()) {
             None => String::new(),
             Some(0) => "learned".to_owned(),
-            Some(seconds) => format_duration(seconds.unsigned_abs().saturating_mul(1000)),
+            Some(seconds) => format_duration(seconds.saturating_mul(1000)),
         };
     let silence = match cluster.muted_until {
         _ if !cluster.muted => String::new(),
@@ -202,7 +232,7 @@ fn settings(cluster: &FleetCluster, request: &SetAttributesRequest, zone: Zone) 
     vec![
         ("region", cluster.region.clone()),
         ("tier", cluster.tier.clone()),
-        ("labels", labels_text(cluster)),
+        ("labels", cluster.label_pairs().join(",")),
         ("interval", interval),
         ("silence", silence),
         ("reason", cluster.mute_reason.clone()),

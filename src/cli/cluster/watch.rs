@@ -5,9 +5,12 @@ use std::fmt::Write as _;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse};
+use muster_proto::v1::{
+    ClusterFilter, ClusterState, ClusterUrgency, ListRequest, WatchRequest, WatchResponse,
+};
 use muster_text::csv;
-use muster_views::fleet::{CSV_COLUMNS, csv_rows, csv_table};
+use muster_views::cluster::Cluster;
+use muster_views::cluster_csv;
 use prost_types::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -15,13 +18,12 @@ use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use super::follow::{Subscription, follow};
-use super::format::{COLUMNS, FleetFormat, WIDE_COLUMNS, row, wide_row, yaml_documents};
-use super::json::cluster_json;
+use super::format::{FleetFormat, table, yaml_documents};
 use super::list::{List, Order, fetch_page};
 use super::screen::ScreenSize;
 use crate::client::connect::{Invocation, Server};
 use crate::format::relative_time::whole_seconds;
-use crate::format::table::{GrowingTable, table};
+use crate::format::table::GrowingTable;
 use crate::output::{self, Failure};
 
 /// How often the visible clusters are requested again: a heartbeat alone is not reported as a
@@ -32,23 +34,19 @@ const OTHER_LINES: usize = 2;
 const REMOVED: &str = "deleted, or does not match any more";
 
 pub(super) async fn run(list: &List, invocation: &Invocation) -> Result<(), Failure> {
-    let output = match (list.output, ScreenSize::of_terminal()) {
-        (FleetFormat::Table | FleetFormat::Wide, Some(size)) => {
-            if output::stream(&size.scroll())?.is_break() {
-                return Ok(());
-            }
-            Output::Screen
-        }
-        (FleetFormat::Table, None) => Output::Rows(GrowingTable::new(COLUMNS)),
-        (FleetFormat::Wide, None) => Output::WideRows(GrowingTable::new(WIDE_COLUMNS)),
-        (FleetFormat::Json, _) => Output::Json,
-        (FleetFormat::Yaml, _) => Output::Yaml,
-        (FleetFormat::Name, _) => Output::Names,
-        (FleetFormat::Csv, _) => Output::Csv { needs_header: true },
-    };
+    let is_table = matches!(list.output, FleetFormat::Table | FleetFormat::Wide);
+    let screen = ScreenSize::of_terminal().filter(|_| is_table);
+    if let Some(size) = screen
+        && output::stream(&size.scroll())?.is_break()
+    {
+        return Ok(());
+    }
+
     let mut watch = Watch {
         list,
-        output,
+        fills_screen: screen.is_some(),
+        table: GrowingTable::default(),
+        has_printed: false,
         clusters: WatchedClusters::default(),
         resume_token: String::new(),
         time: Timestamp::default(),
@@ -58,19 +56,12 @@ pub(super) async fn run(list: &List, invocation: &Invocation) -> Result<(), Fail
     follow(&list.connection, invocation, "cannot watch the fleet of", &mut watch).await
 }
 
-enum Output {
-    Screen,
-    Rows(GrowingTable<9>),
-    WideRows(GrowingTable<15>),
-    Json,
-    Yaml,
-    Names,
-    Csv { needs_header: bool },
-}
-
 struct Watch<'a> {
     list: &'a List,
-    output: Output,
+    /// Whether the table replaces the screen, instead of growing by each change.
+    fills_screen: bool,
+    table: GrowingTable,
+    has_printed: bool,
     clusters: WatchedClusters,
     resume_token: String,
     /// The server's time when the last response was received.
@@ -82,21 +73,21 @@ struct Watch<'a> {
 /// The clusters according to the responses so far.
 #[derive(Debug, Default)]
 struct WatchedClusters {
-    known: BTreeMap<String, FleetCluster>,
+    known: BTreeMap<String, Cluster>,
     /// The clusters from before a reset that were not sent again yet.
-    before_reset: BTreeMap<String, FleetCluster>,
+    before_reset: BTreeMap<String, Cluster>,
     /// IDs of changed and removed clusters that are not printed yet.
     changed: BTreeSet<String>,
 }
 
 impl WatchedClusters {
-    fn update(&mut self, response: WatchResponse, shows: impl Fn(&FleetCluster) -> bool) {
+    fn update(&mut self, response: WatchResponse, shows: impl Fn(&Cluster) -> bool) {
         if response.reset {
             self.before_reset.append(&mut self.known);
         }
 
         let mut removed = response.removed;
-        for cluster in response.clusters {
+        for cluster in Cluster::all(response.clusters) {
             if !shows(&cluster) {
                 removed.push(cluster.id);
                 continue;
@@ -122,12 +113,12 @@ impl WatchedClusters {
         }
     }
 
-    fn take(&mut self, id: &str) -> Option<FleetCluster> {
+    fn take(&mut self, id: &str) -> Option<Cluster> {
         self.before_reset.remove(id).or_else(|| self.known.remove(id))
     }
 
     /// The first clusters in this order.
-    fn first(&self, count: usize, order: Order) -> Vec<&FleetCluster> {
+    fn first(&self, count: usize, order: Order) -> Vec<&Cluster> {
         if order == Order::Id {
             return self.known.values().take(count).collect();
         }
@@ -143,14 +134,14 @@ impl WatchedClusters {
 }
 
 /// Whether more has changed than what follows from heartbeats and the time.
-fn has_changed(previous: &FleetCluster, cluster: &FleetCluster) -> bool {
-    let stable = |cluster: &FleetCluster| FleetCluster {
+fn has_changed(previous: &Cluster, cluster: &Cluster) -> bool {
+    let stable = |cluster: &Cluster| Cluster {
         last_heartbeat: None,
         missed: 0,
-        next_state: 0,
+        next_state: ClusterState::Unspecified,
         next_state_at: None,
         reason: String::new(),
-        urgency: 0,
+        urgency: ClusterUrgency::Unspecified,
         ..cluster.clone()
     };
     stable(previous) != stable(cluster)
@@ -162,16 +153,13 @@ struct RemovedJson {
     removed: bool,
 }
 
-fn change_objects(
-    changed: Vec<&FleetCluster>,
-    removed: Vec<String>,
-) -> impl Iterator<Item = Value> {
+fn change_objects(changed: Vec<&Cluster>, removed: Vec<String>) -> impl Iterator<Item = Value> {
     let removed = removed.into_iter().map(|id| output::to_json(RemovedJson { id, removed: true }));
-    changed.into_iter().map(cluster_json).map(output::to_json).chain(removed)
+    changed.into_iter().map(output::to_json).chain(removed)
 }
 
 fn removed_csv_line(id: &str) -> String {
-    let cells = CSV_COLUMNS.map(|column| match column {
+    let cells = cluster_csv::column_names().map(|column| match column {
         "id" => id,
         "reason" => REMOVED,
         _ => "",
@@ -187,7 +175,7 @@ impl Watch<'_> {
     }
 
     fn print(&mut self) -> Result<ControlFlow<()>, Failure> {
-        if matches!(self.output, Output::Screen) {
+        if self.fills_screen {
             return self.draw();
         }
 
@@ -203,24 +191,23 @@ impl Watch<'_> {
         // Stable: clusters of one rank stay ordered by ID.
         changed.sort_by_key(|cluster| self.list.order().rank(cluster));
 
-        output::stream(&match &mut self.output {
-            Output::Screen => String::new(),
-            Output::Rows(table) => {
-                let rows = changed.into_iter().map(|cluster| row(cluster, Some(&now)));
-                table.append(&rows.chain(removed.into_iter().map(removed_row)).collect::<Vec<_>>())
+        let is_first = !std::mem::replace(&mut self.has_printed, true);
+        output::stream(&match self.list.output {
+            FleetFormat::Table | FleetFormat::Wide => {
+                let mut rows = table(changed, self.list.output, Some(&now));
+                for id in &removed {
+                    rows.push_note(id, REMOVED);
+                }
+                self.table.append(&rows)
             }
-            Output::WideRows(table) => {
-                let rows = changed.into_iter().map(|cluster| wide_row(cluster, Some(&now)));
-                table.append(&rows.chain(removed.into_iter().map(removed_row)).collect::<Vec<_>>())
+            FleetFormat::Json => output::lines(change_objects(changed, removed)),
+            FleetFormat::Yaml => yaml_documents(change_objects(changed, removed))?,
+            FleetFormat::Name => {
+                output::lines(changed.into_iter().map(|it| &it.id).chain(&removed))
             }
-            Output::Json => output::lines(change_objects(changed, removed)),
-            Output::Yaml => yaml_documents(change_objects(changed, removed))?,
-            Output::Names => output::lines(changed.into_iter().map(|it| &it.id).chain(&removed)),
-            Output::Csv { needs_header } => {
-                let clusters: Vec<FleetCluster> = changed.into_iter().cloned().collect();
-                let mut text =
-                    if *needs_header { csv_table(&clusters) } else { csv_rows(&clusters) };
-                *needs_header = false;
+            FleetFormat::Csv => {
+                let mut text = if is_first { cluster_csv::header() } else { String::new() };
+                text.push_str(&cluster_csv::rows(changed));
                 text.extend(removed.iter().map(|id| removed_csv_line(id)));
                 text
             }
@@ -231,14 +218,7 @@ impl Watch<'_> {
         let Some(size) = ScreenSize::of_terminal() else { return Ok(ControlFlow::Break(())) };
         let now = self.now();
         let shown = self.visible(size);
-        let mut text = if self.list.output == FleetFormat::Wide {
-            table(
-                WIDE_COLUMNS,
-                &shown.iter().map(|it| wide_row(it, Some(&now))).collect::<Vec<_>>(),
-            )
-        } else {
-            table(COLUMNS, &shown.iter().map(|it| row(it, Some(&now))).collect::<Vec<_>>())
-        };
+        let mut text = table(shown.clone(), self.list.output, Some(&now)).text();
         let _ = write!(
             text,
             "{} of {} matching clusters at {}, Ctrl+C to quit",
@@ -249,7 +229,7 @@ impl Watch<'_> {
         output::stream_unescaped(&size.frame(&text))
     }
 
-    fn visible(&self, size: ScreenSize) -> Vec<&FleetCluster> {
+    fn visible(&self, size: ScreenSize) -> Vec<&Cluster> {
         self.clusters.first(size.rows.saturating_sub(OTHER_LINES), self.list.order())
     }
 
@@ -263,24 +243,13 @@ impl Watch<'_> {
         }
         let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
         let response = fetch_page(server, ListRequest { filter, ..ListRequest::default() }).await?;
-        for cluster in response.clusters {
+        for cluster in Cluster::all(response.clusters) {
             if let Some(known) = self.clusters.known.get_mut(&cluster.id) {
                 *known = cluster;
             }
         }
         Ok(())
     }
-}
-
-/// The row of a cluster that was deleted or does not match the filter any more.
-fn removed_row<const COLUMNS: usize>(id: String) -> [String; COLUMNS] {
-    let mut row = [const { String::new() }; COLUMNS];
-    row.fill("-".to_owned());
-    if let [first, .., last] = row.as_mut_slice() {
-        *first = id;
-        REMOVED.clone_into(last);
-    }
-    row
 }
 
 impl Subscription for Watch<'_> {
@@ -308,7 +277,7 @@ impl Subscription for Watch<'_> {
     }
 
     async fn tick(&mut self, server: &Server) -> Result<ControlFlow<()>, Failure> {
-        if !matches!(self.output, Output::Screen) {
+        if !self.fills_screen {
             return Ok(ControlFlow::Continue(()));
         }
         if self.refreshed.elapsed() >= REFRESH_INTERVAL {
@@ -321,9 +290,9 @@ impl Subscription for Watch<'_> {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::v1::ClusterState;
+    use muster_proto::v1::FleetCluster;
 
-    use super::super::json::tests::{ago, healthy, late, lost};
+    use super::super::examples::{ago, healthy, late, lost};
     use super::*;
 
     fn response(clusters: Vec<FleetCluster>, reset: bool) -> WatchResponse {

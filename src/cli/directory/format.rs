@@ -10,29 +10,22 @@ use muster_views::shell::quote;
 use prost_types::Timestamp;
 use serde::Serialize;
 
-use crate::cluster::json::time_json;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::ago;
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 
 /// Past removals in the text of a description. Its JSON has more.
 const RECENT_MAX: usize = 20;
 
 pub(super) fn list(found: &ListDirectoriesResponse) -> String {
-    if found.directories.is_empty() {
-        return "no connector has followDirectory or scimToken\n".to_owned();
-    }
-    let row = |directory: &Directory| {
-        [
-            directory.connector.clone(),
-            protocol(directory).to_owned(),
-            DirectoryState::of(directory).name().to_owned(),
-            directory.accounts.to_string(),
-            total(directory.held.as_ref()).to_string(),
-            ago(last_contact(directory).as_ref(), found.time.as_ref()),
-        ]
-    };
-    let rows: Vec<_> = found.directories.iter().map(row).collect();
-    table(["CONNECTOR", "PROTOCOL", "STATE", "ACCOUNTS", "HELD", "LAST CONTACT"], &rows)
+    Table::of(&found.directories)
+        .column("CONNECTOR", |it| &it.connector)
+        .column("PROTOCOL", protocol)
+        .column("STATE", |it| DirectoryState::of(it).name())
+        .column("ACCOUNTS", |it| it.accounts)
+        .column("HELD", |it| total(it.held.as_ref()))
+        .column("LAST CONTACT", |it| ago(last_contact(it).as_ref(), found.time.as_ref()))
+        .text_or("no connector has followDirectory or scimToken")
 }
 
 pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> String {
@@ -78,17 +71,17 @@ fn gap_text(gap: &DirectoryGap) -> String {
 
 /// The summary of what the brake holds, and the commands that decide about it.
 fn decision_text(directory: &Directory) -> String {
-    let row = |it: &HeldReason| [it.name.clone(), it.users.to_string(), it.text.clone()];
-    let rows: Vec<_> = directory.held_reasons.iter().map(row).collect();
-    let mut text = String::new();
-    if !rows.is_empty() {
-        text = table(["REASON", "USERS", "MEANING"], &rows) + "\n";
-    }
+    let reasons = Table::of(&directory.held_reasons)
+        .column("REASON", |it| &it.name)
+        .column("USERS", |it| it.users)
+        .column("MEANING", |it| &it.text);
+    let mut text =
+        if directory.held_reasons.is_empty() { String::new() } else { reasons.text() + "\n" };
 
     let approve = format!("muster directory approve {}", quote(&directory.connector));
     text.push_str("If this is a mistake, repair the directory or the connector. Otherwise run:\n");
     text.extend(["  ", &approve, " --held ", &directory.held_version, "\n"]);
-    if rows.len() > 1 {
+    if directory.held_reasons.len() > 1 {
         text.extend([
             "To approve only the removals with a given reason:\n  ",
             &approve,
@@ -103,16 +96,19 @@ fn listed(removals: Option<&Removals>) -> &[Removal] {
 }
 
 pub(crate) fn removals_table(removals: Option<&Removals>, now: Option<&Timestamp>) -> String {
-    let row = |it: &Removal| [or_dash(&it.address), ago(it.time.as_ref(), now), it.reason.clone()];
-    let rows: Vec<_> = listed(removals).iter().map(row).collect();
-    table(["ADDRESS", "TIME", "REASON"], &rows) + &unlisted_line(removals)
+    let table = Table::of(listed(removals))
+        .column("ADDRESS", |it| &it.address)
+        .column("TIME", |it| ago(it.time.as_ref(), now))
+        .column("REASON", |it| &it.reason);
+    table.text() + &unlisted_line(removals)
 }
 
 /// Removals that have not happened, and so have no time.
 pub(crate) fn planned_removals_table(removals: &Removals) -> String {
-    let row = |removal: &Removal| [or_dash(&removal.address), removal.reason.clone()];
-    let rows: Vec<_> = removals.listed.iter().map(row).collect();
-    table(["ADDRESS", "REASON"], &rows) + &unlisted_line(Some(removals))
+    let table = Table::of(&removals.listed)
+        .column("ADDRESS", |it| &it.address)
+        .column("REASON", |it| &it.reason);
+    table.text() + &unlisted_line(Some(removals))
 }
 
 fn unlisted_line(removals: Option<&Removals>) -> String {

@@ -54,6 +54,11 @@ pub fn rfc3339_or_nil(time: Option<&Timestamp>) -> String {
     )
 }
 
+/// A time in JSON output: RFC 3339, or `null`.
+pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {
+    time.map(|time| rfc3339_or_nil(Some(time)))
+}
+
 /// The time in Go's RFC 822 format: `31 Dec 30 00:00 UTC`.
 pub(crate) fn rfc822(time: &Timestamp) -> String {
     const MONTHS: [&str; 12] =

@@ -1,57 +1,94 @@
 //! Plain-text tables with two spaces between the columns.
 
+use std::fmt::Display;
+
 use muster_text::escape::escape_line;
 
-/// Aligns `rows` below `header`; lines have no trailing spaces.
-pub fn table<const COLUMNS: usize>(
-    header: [&'static str; COLUMNS],
-    rows: &[[String; COLUMNS]],
-) -> String {
-    GrowingTable::new(header).append(rows)
+/// A cell that stays blank, because it would repeat the row above. An empty cell gets a dash instead.
+pub(crate) const BLANK: &str = " ";
+
+/// A table with one row for each item. Each column has its heading beside the function for its cells.
+#[derive(Debug)]
+#[must_use]
+pub struct Table<T> {
+    items: Vec<T>,
+    /// Each with its heading as the first cell.
+    columns: Vec<Vec<String>>,
+}
+
+impl<T: Copy> Table<T> {
+    pub fn of(items: impl IntoIterator<Item = T>) -> Table<T> {
+        Table { items: items.into_iter().collect(), columns: Vec::new() }
+    }
+
+    pub fn column<C: Display>(mut self, heading: &str, cell: impl Fn(T) -> C) -> Table<T> {
+        let cells = self.items.iter().map(|item| or_dash(&escape_line(&cell(*item).to_string())));
+        self.columns.push([heading.to_owned()].into_iter().chain(cells).collect());
+        self
+    }
+
+    /// A column whose value some items lack.
+    pub fn optional<C: Display>(self, heading: &str, cell: impl Fn(T) -> Option<C>) -> Table<T> {
+        self.column(heading, |item| cell(item).map(|value| value.to_string()).unwrap_or_default())
+    }
+
+    /// Adds a row that has only its first and its last cell. All columns must exist.
+    pub(crate) fn push_note(&mut self, first: &str, last: &str) {
+        if let [first_column, others @ .., last_column] = self.columns.as_mut_slice() {
+            first_column.push(escape_line(first).into_owned());
+            last_column.push(last.to_owned());
+            for column in others {
+                column.push(or_dash(""));
+            }
+        }
+    }
+
+    pub fn text(&self) -> String {
+        GrowingTable::default().append(self)
+    }
+
+    /// The table, or this line if it has no rows.
+    pub fn text_or(&self, line: &str) -> String {
+        if self.items.is_empty() { format!("{line}\n") } else { self.text() }
+    }
+
+    /// A further part of an output, which starts with `title`. It is empty if the table has no rows.
+    pub fn section(&self, title: &str) -> String {
+        if self.items.is_empty() { String::new() } else { format!("{title}\n{}", self.text()) }
+    }
+
+    /// Without the headings.
+    pub(crate) fn rows(&self) -> String {
+        GrowingTable::without_header().append(self)
+    }
 }
 
 /// A table that is printed in parts. Its columns become wider if a later row needs it.
-#[derive(Debug)]
-pub(crate) struct GrowingTable<const COLUMNS: usize> {
-    /// None after it was printed.
-    header: Option<[&'static str; COLUMNS]>,
-    widths: [usize; COLUMNS],
+#[derive(Debug, Default)]
+pub(crate) struct GrowingTable {
+    omits_header: bool,
+    widths: Vec<usize>,
 }
 
-impl<const COLUMNS: usize> GrowingTable<COLUMNS> {
-    pub(crate) fn new(header: [&'static str; COLUMNS]) -> Self {
-        GrowingTable { header: Some(header), widths: header.map(|name| name.chars().count()) }
+impl GrowingTable {
+    pub(crate) fn without_header() -> GrowingTable {
+        GrowingTable { omits_header: true, widths: Vec::new() }
     }
 
-    pub(crate) fn omit_header(&mut self) {
-        self.header = None;
-    }
-
-    /// Formats the next rows; the first ones with the header.
-    pub(crate) fn append(&mut self, rows: &[[String; COLUMNS]]) -> String {
-        let rows: Vec<_> =
-            rows.iter().map(|row| row.each_ref().map(|cell| escape_line(cell))).collect();
-        for row in &rows {
-            for (width, cell) in self.widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
+    /// Formats the next part. Only the first one has the header, and no line has trailing spaces.
+    pub(crate) fn append<T>(&mut self, part: &Table<T>) -> String {
+        self.widths.resize(part.columns.len(), 0);
+        let mut lines = vec![String::new(); part.columns.first().map_or(0, Vec::len)];
+        for (width, column) in self.widths.iter_mut().zip(&part.columns) {
+            *width = column.iter().map(|cell| cell.chars().count()).fold(*width, usize::max);
+            for (line, cell) in lines.iter_mut().zip(column) {
+                line.extend([&format!("{cell:0$}", *width), "  "]);
             }
         }
-        let header = self.header.take();
-        let mut text =
-            header.map_or(String::new(), |header| format_row(header.into_iter(), self.widths));
-        for row in rows {
-            text.push_str(&format_row(row.iter().map(AsRef::as_ref), self.widths));
-        }
-        text
-    }
-}
 
-fn format_row<'a, const COLUMNS: usize>(
-    cells: impl Iterator<Item = &'a str>,
-    widths: [usize; COLUMNS],
-) -> String {
-    let cells: Vec<_> = cells.zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-    format!("{}\n", cells.join("  ").trim_end())
+        let skipped = usize::from(std::mem::replace(&mut self.omits_header, true));
+        lines.iter().skip(skipped).flat_map(|line| [line.trim_end(), "\n"]).collect()
+    }
 }
 
 /// `name: value` lines with aligned values.
@@ -75,10 +112,16 @@ pub fn or_dash(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn table<'a>(rows: &[(&'a str, &'a str)]) -> Table<(&'a str, &'a str)> {
+        Table::of(rows.to_vec()).column("ID", |(id, _)| id).column("STATE", |(_, state)| state)
+    }
+
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
-        let rows = [["a".to_owned(), "b".to_owned()], ["longer".to_owned(), String::new()]];
-        assert_eq!(table(["ID", "STATE"], &rows), "ID      STATE\na       b\nlonger\n");
+        assert_eq!(
+            table(&[("a", "b"), ("longer", "")]).text(),
+            "ID      STATE\na       b\nlonger  -\n"
+        );
         assert_eq!(
             properties(&[("id", "1".to_owned()), ("name", "n".to_owned())]),
             "id:   1\nname: n\n"
@@ -87,17 +130,15 @@ mod tests {
 
     #[test]
     fn later_rows_are_aligned_without_a_header() {
-        let row = |id: &str| [[id.to_owned(), "ok".to_owned()]];
-        let mut table = GrowingTable::new(["ID", "STATE"]);
-        assert_eq!(table.append(&row("abc")), "ID   STATE\nabc  ok\n");
-        assert_eq!(table.append(&row("d")), "d    ok\n");
-        assert_eq!(table.append(&row("longer")), "longer  ok\n");
+        let mut growing = GrowingTable::default();
+        assert_eq!(growing.append(&table(&[("abc", "ok")])), "ID   STATE\nabc  ok\n");
+        assert_eq!(growing.append(&table(&[("d", "ok")])), "d    ok\n");
+        assert_eq!(growing.append(&table(&[("longer", "ok")])), "longer  ok\n");
     }
 
     #[test]
     fn bidirectional_control_characters_are_escaped() {
-        let rows = [["a\u{202e}".to_owned(), "b".to_owned()]];
-        assert_eq!(table(["ID", "STATE"], &rows), "ID         STATE\na\\u{202e}  b\n");
+        assert_eq!(table(&[("a\u{202e}", "b")]).text(), "ID         STATE\na\\u{202e}  b\n");
         assert_eq!(properties(&[("id", "a\u{200b}".to_owned())]), "id: a\\u{200b}\n");
     }
 }

@@ -6,24 +6,25 @@ pub(crate) mod summary;
 
 use std::collections::BTreeSet;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use muster_base::net::error_reason::ErrorReason;
 use muster_proto::v1::{
-    AcknowledgeIncidentsRequest, DescribeIncidentRequest, FleetIncident, ListIncidentsRequest,
+    AcknowledgeIncidentsRequest, DescribeIncidentRequest, ListIncidentsRequest,
     ListIncidentsResponse,
 };
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
-use muster_state::selector::{CLUSTER_ID, REGION, TIER};
-use muster_views::fleet::is_about_cluster;
+use muster_views::incident::IncidentList;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use self::format::{description_json, format_description, format_list, list_json};
+use self::format::{description_json, format_description, format_list};
 use self::reference::Reference;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
+use crate::cluster::ids::split_ids;
 use crate::cluster::scope::ScopeFlags;
 use crate::output::{self, Exit, Failure};
 
@@ -65,16 +66,6 @@ pub(crate) struct List {
     remote: ListOptions,
 }
 
-fn label_of<'a>(incident: &'a FleetIncident, key: &str) -> Option<&'a str> {
-    let attribute = match key {
-        REGION => &incident.region,
-        TIER => &incident.tier,
-        CLUSTER_ID if is_about_cluster(incident) => &incident.subject,
-        _ => return incident.labels.get(key).map(String::as_str),
-    };
-    if attribute.is_empty() { None } else { Some(attribute) }
-}
-
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
@@ -85,13 +76,13 @@ impl List {
             cluster: scope.only_id().unwrap_or_default().to_owned(),
             ..ListIncidentsRequest::default()
         };
-        let mut response = fetch_all(&server, request).await?;
+        let mut list = IncidentList::from(fetch_all(&server, request).await?);
         if scope.needs_local_filter() {
-            response.incidents.retain(|incident| scope.admits(|key| label_of(incident, key)));
+            list.incidents.retain(|incident| scope.admits(|key| incident.label(key)));
         }
 
-        let ids = response.incidents.iter().map(|incident| incident.id.to_string()).collect();
-        self.remote.print(Listing::of_table(ids, format_list(&response), list_json(&response)))
+        let ids = list.incidents.iter().map(|incident| incident.id.to_string()).collect();
+        self.remote.print(Listing::of_table(ids, format_list(&list), &list))
     }
 }
 
@@ -128,7 +119,11 @@ impl Describe {
         let response = server.call(server.incident().describe(request)).await;
         let response = response
             .map_err(|status| failure(&server, "cannot describe an incident of", &status))?;
-        self.remote.output.print(|| format_description(&response), || description_json(&response))
+        let incident = response.incident.clone().unwrap_or_default().into();
+        self.remote.output.print(
+            || format_description(&incident, &response),
+            || description_json(&incident, &response),
+        )
     }
 }
 
@@ -141,12 +136,11 @@ pub(crate) struct Acknowledge {
     #[arg(
         long,
         value_name = "ID",
-        value_delimiter = ',',
         hide = true,
         conflicts_with = "ids",
-        value_parser = Reference::of_cluster
+        value_parser = NonEmptyStringValueParser::new()
     )]
-    cluster: Vec<Reference>,
+    cluster: Vec<String>,
     /// A note for other operators, such as who is working on it. It replaces an earlier one.
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
@@ -160,11 +154,17 @@ struct AcknowledgedJson<'a> {
 }
 
 impl Acknowledge {
-    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let references = BTreeSet::from_iter([self.ids, self.cluster].concat());
+    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        let mut references = BTreeSet::from_iter(self.ids);
         check_count(references.len())?;
 
         let server = self.remote.connect(invocation).await?;
+        split_ids(&server, &mut self.cluster).await;
+        for id in &self.cluster {
+            let reference = Reference::of_cluster(id);
+            references
+                .insert(reference.map_err(|problem| Failure::new(problem).exit(Exit::Usage))?);
+        }
         let mut ids = BTreeSet::new();
         for reference in references {
             ids.extend(reference.resolve(&server).await?);
@@ -181,7 +181,7 @@ impl Acknowledge {
                 ErrorReason::of_response(&status) == Some(ErrorReason::IncidentResolved);
             return Err(match ids.as_slice() {
                 [id] if is_resolved => failure
-                    .cause("an incident is resolved when the cluster recovers, or when you silence or mute the cluster")
+                    .cause("an incident is resolved when the cluster recovers, or when you silence the cluster")
                     .hint(format!("muster incident describe {id}")),
                 _ => failure,
             });

@@ -1,10 +1,11 @@
 //! The open incidents in `muster status`: one paragraph for each alert and severity.
 
-use muster_proto::v1::{FleetIncident, HealthFinding, IncidentCount, ListIncidentsResponse};
+use muster_proto::v1::{HealthFinding, IncidentCount};
 use muster_system::saturating_cast;
 use muster_text::escape::escape_line;
 use muster_text::format_duration;
 use muster_views::group_health::findings::mentions_any;
+use muster_views::incident::{Incident, IncidentList, Severity};
 
 use crate::format::relative_time::milliseconds_between;
 use crate::status::StatusProblem;
@@ -14,34 +15,34 @@ const CLUSTER_ALERT: &str = "MusterCluster";
 
 /// The most severe first. Takes those of the `findings` that describe an incident, and shows them with it.
 pub(crate) fn incident_problems(
-    response: &ListIncidentsResponse,
+    response: &IncidentList,
     findings: &mut Vec<&HealthFinding>,
 ) -> Vec<StatusProblem> {
     response.counts.iter().map(|count| problem(count, response, findings)).collect()
 }
 
-fn describes(finding: &HealthFinding, incident: &FleetIncident) -> bool {
+fn describes(finding: &HealthFinding, incident: &Incident) -> bool {
     let is_named = mentions_any(finding, &incident.finding_name);
     !finding.kind.is_empty() && finding.kind == incident.finding_kind && is_named
 }
 
 fn problem(
     count: &IncidentCount,
-    response: &ListIncidentsResponse,
+    response: &IncidentList,
     findings: &mut Vec<&HealthFinding>,
 ) -> StatusProblem {
     let IncidentCount { alert, severity, incidents: total } = count;
+    let severity = Severity::from(severity.as_str());
     let listed = response.incidents.iter();
-    let shown: Vec<_> =
-        listed.filter(|it| it.alert == *alert && it.severity == *severity).collect();
+    let shown: Vec<_> = listed.filter(|it| it.alert == *alert && it.severity == severity).collect();
     let more = total.saturating_sub(saturating_cast::<u64>(shown.len()));
     let more = (more > 0).then(|| format!("and {more} more"));
 
-    let with_age = |text: &str, incident: &FleetIncident| {
+    let with_age = |text: &str, incident: &Incident| {
         let times = incident.opened_at.zip(response.time);
         let age = times.map_or(0, |(opened, now)| milliseconds_between(&opened, &now));
         let mut remarks = vec![format_duration(age)];
-        remarks.extend(failed_component(incident).map(|it| escape_line(it).to_string()));
+        remarks.extend(incident.failed_component().map(|it| escape_line(it).to_string()));
         if incident.works_again {
             remarks.push("works again, not yet stable".to_owned());
         }
@@ -51,15 +52,13 @@ fn problem(
         format!("{} ({})", escape_line(text), remarks.join(", "))
     };
     let text = if let Some(state) = alert.strip_prefix(CLUSTER_ALERT) {
-        let is_down = !shown.is_empty() && shown.iter().all(|it| failed_component(it).is_some());
+        let is_down = !shown.is_empty() && shown.iter().all(|it| it.failed_component().is_some());
         let state = if is_down { "Down" } else { state };
         let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
         format!("{severity}: {}: {}", clusters_text(*total, state), names.join(", "))
     } else {
         let lines = shown.iter().map(|it| {
-            // An earlier release sends no title.
-            let text = if it.title.is_empty() { &it.message } else { &it.title };
-            let mut line = format!("{severity}: {}", with_age(text, it));
+            let mut line = format!("{severity}: {}", with_age(&it.heading(), it));
             for finding in findings.extract_if(.., |finding| describes(finding, it)) {
                 line.extend(["; ", &finding.text]);
             }
@@ -73,11 +72,6 @@ fn problem(
         _ => "muster incident list".to_owned(),
     };
     StatusProblem { text, command }
-}
-
-/// Such as `object store`, from the problem `down: object store`.
-fn failed_component(incident: &FleetIncident) -> Option<&str> {
-    incident.problem.strip_prefix("down: ")
 }
 
 /// Such as `2 clusters are UNKNOWN`, in the words of `muster incident list`.

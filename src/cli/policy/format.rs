@@ -10,11 +10,11 @@ use prost_types::Timestamp;
 use serde::Serialize;
 
 use crate::cluster::effects::EffectJson;
-use crate::cluster::json::time_json;
 use crate::cluster::sample::SampleJson;
 use crate::cluster::{effects, sample};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::ago;
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 
 fn fields(policy: &AccessPolicy) -> [(&'static str, String); 6] {
     policy_fields(policy).map(|(name, value)| (name, or_dash(&value)))
@@ -96,39 +96,21 @@ pub(crate) fn set_text(name: &str, status: Option<&PolicyStatus>) -> String {
     )
 }
 
-fn policy_row(status: &PolicyStatus) -> [String; 10] {
-    let policy = status.policy.clone().unwrap_or_default();
-    [
-        policy.name.clone(),
-        selector_text(&policy).to_owned(),
-        policy.principals.join(", "),
-        policy.roles.join(", "),
-        resource_text(&policy.project),
-        sample::total(status.clusters.as_ref()).to_string(),
-        status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
-        sample::total(status.pending.as_ref()).to_string(),
-        sample::total(status.drifted.as_ref()).to_string(),
-        end_text(&policy),
-    ]
-}
-
 fn policy_table(response: &ListPoliciesResponse) -> String {
-    let header = [
-        "NAME",
-        "SELECTOR",
-        "PRINCIPALS",
-        "ROLES",
-        "ON",
-        "CLUSTERS",
-        "UNMANAGED",
-        "PENDING",
-        "DRIFT",
-        "ENDS",
-    ];
     let mut policies: Vec<_> = response.policies.iter().collect();
     policies.sort_by_key(|status| urgency::of_policy(status));
-    let rows: Vec<_> = policies.into_iter().map(policy_row).collect();
-    if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) }
+    Table::of(policies.into_iter().filter_map(|status| Some((status.policy.as_ref()?, status))))
+        .column("NAME", |(policy, _)| &policy.name)
+        .column("SELECTOR", |(policy, _)| selector_text(policy))
+        .column("PRINCIPALS", |(policy, _)| policy.principals.join(", "))
+        .column("ROLES", |(policy, _)| policy.roles.join(", "))
+        .column("ON", |(policy, _)| resource_text(&policy.project))
+        .column("CLUSTERS", |(_, status)| sample::total(status.clusters.as_ref()))
+        .column("UNMANAGED", |(_, status)| status.clusters.as_ref().map_or(0, |it| it.unmanaged))
+        .column("PENDING", |(_, status)| sample::total(status.pending.as_ref()))
+        .column("DRIFT", |(_, status)| sample::total(status.drifted.as_ref()))
+        .column("ENDS", |(policy, _)| end_text(policy))
+        .text_or("no policies")
 }
 
 pub(crate) fn confirmation_plan(response: &ListPoliciesResponse) -> String {

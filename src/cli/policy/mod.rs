@@ -7,11 +7,12 @@ use clap::{Args, Subcommand};
 use muster_base::calendar::Zone;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    AccessPolicy, ConfirmPoliciesRequest, Effects, FleetCluster, ListPoliciesRequest,
-    ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
+    AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
+    PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
+use muster_views::cluster::Cluster;
 use muster_views::users::principal_of;
 use serde::Serialize;
 use tonic::Code;
@@ -30,7 +31,7 @@ use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
 use crate::cluster::effects::EffectJson;
 use crate::cluster::sample::SampleJson;
-use crate::cluster::scope::{ScopeFlags, assigned_label_of};
+use crate::cluster::scope::ScopeFlags;
 use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::{effects, fleet_failure, no_match, sample};
 use crate::output::{self, Failure};
@@ -160,12 +161,12 @@ impl List {
     }
 }
 
-fn selects_any(status: &PolicyStatus, clusters: &[FleetCluster]) -> bool {
+fn selects_any(status: &PolicyStatus, clusters: &[Cluster]) -> bool {
     let Some(policy) = &status.policy else { return false };
     // A selector that this release cannot read may match, so its policy stays in the list.
     let selector = Selector::parse(&policy.selector).unwrap_or_default();
     let mut candidates = clusters.iter().filter(|cluster| !cluster.enterprise_server);
-    candidates.any(|cluster| selector.matches(|key| assigned_label_of(cluster, key)))
+    candidates.any(|cluster| selector.matches(|key| cluster.assigned_label(key)))
 }
 
 impl Create {
@@ -193,7 +194,7 @@ impl Create {
 }
 
 impl Update {
-    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let name = self.name.get();
         let all = definitions(&server).await?;
@@ -211,6 +212,7 @@ impl Update {
             // The question follows with the plan.
             output::write_stderr_line(&format!("warning: {warning}"));
         }
+        self.clusters.split_ids(&server).await;
         policy.selector = self.clusters.apply_to_selector(&policy.selector)?;
 
         policy.principals.extend(self.add_principal.iter().map(|name| principal_of(name)));

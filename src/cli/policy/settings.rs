@@ -16,6 +16,7 @@ use crate::arguments::labels::{self, AttributeFlags};
 use crate::arguments::times;
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::fleet_failure;
+use crate::cluster::ids::split_ids;
 use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
@@ -24,7 +25,7 @@ use crate::output::{self, Exit, Failure};
 #[command(group(ArgGroup::new("holders").args(["principal", "user", "group"]).multiple(true)))]
 pub(super) struct Settings {
     /// The clusters with these IDs, such as `payroll-us,payroll-eu`.
-    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     cluster: Vec<String>,
     /// The clusters with these labels, such as `team=data,tier=production`. Attributes that only an
     /// agent reports do not count.
@@ -71,7 +72,7 @@ pub(super) struct Settings {
 impl Settings {
     /// Returns `policy` with the settings that are given.
     pub(super) async fn apply_to(
-        self,
+        mut self,
         mut policy: AccessPolicy,
         server: &Server,
         invocation: &Invocation,
@@ -84,6 +85,7 @@ impl Settings {
         if !self.role.is_empty() {
             policy.roles = self.role;
         }
+        split_ids(server, &mut self.cluster).await;
         let has_selector = self.selector.is_some();
         if self.all || has_selector || !self.cluster.is_empty() {
             let labels = self.selector.unwrap_or_default();

@@ -11,22 +11,15 @@ use muster_text::format_duration;
 use prost_types::Timestamp;
 use serde::Serialize;
 
-use crate::arguments::listing::table_rows;
 use crate::format::changes::Settings;
 use crate::format::go_format;
 use crate::format::relative_time::{ago, in_future};
-use crate::format::table::{or_dash, table};
-
-const HEADER: [&str; 9] =
-    ["NAME", "KIND", "SEVERITY", "REGIONS", "QUEUE", "FAILED", "LAST RESULT", "URL", "CLUSTERS"];
+use crate::format::table::BLANK;
+use crate::format::table::Table;
 
 /// One row for each receiver, with its first URL.
 pub(super) fn receiver_rows(response: &ListReceiversResponse) -> String {
-    let first_row = |status: &ReceiverStatus| {
-        url_rows(status.receiver.as_ref()?, status, response.time.as_ref()).into_iter().next()
-    };
-    let rows: Vec<_> = response.receivers.iter().filter_map(first_row).collect();
-    table_rows(&table(HEADER, &rows), rows.len())
+    url_table(response, 1).rows()
 }
 
 /// A setting that has its default is empty, so that going back to the default counts as dropping it.
@@ -51,96 +44,80 @@ pub(super) fn settings(receiver: &NotificationReceiver) -> Settings {
 }
 
 pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
-    if response.receivers.is_empty() {
-        return "no receivers: add one with muster receiver create\n".to_owned();
-    }
-
-    let now = response.time.as_ref();
-    let mut rows = Vec::new();
-    let mut failed_rows = Vec::new();
-    for status in &response.receivers {
-        let receiver = status.receiver.clone().unwrap_or_default();
-        rows.extend(url_rows(&receiver, status, now));
-        for failed in &status.failed {
-            failed_rows.push(failed_row(&receiver.name, failed, now));
-        }
-    }
-
-    let mut text = table(HEADER, &rows);
+    let mut text = url_table(response, usize::MAX)
+        .text_or("no receivers: add one with muster receiver create");
     for warning in response.receivers.iter().flat_map(|it| &it.warnings) {
         text.extend(["warning: ", &muster_text::escape::escape_line(warning), "\n"]);
     }
-    let settings: Vec<_> = response.receivers.iter().filter_map(settings_row).collect();
-    if !settings.is_empty() {
-        text.push_str("\nFurther settings:\n");
-        text.push_str(&table(["NAME", "SELECTOR", "REPEAT", "CREDENTIALS", "E-MAIL"], &settings));
-    }
-    if !failed_rows.is_empty() {
-        text.push_str("\nFailed deliveries:\n");
-        let header = ["NAME", "EVENT", "ATTEMPTS", "NEXT", "ERROR", "MESSAGE"];
-        text.push_str(&table(header, &failed_rows));
-    }
-    text
+
+    let with_settings = receivers(response).filter(|(receiver, status)| {
+        !receiver.selector.is_empty()
+            || repeat(receiver).is_some()
+            || !status.credentials.is_empty()
+            || !receiver.email_to.is_empty()
+    });
+    let settings = Table::of(with_settings)
+        .column("NAME", |(it, _)| &it.name)
+        .column("SELECTOR", |(it, _)| &it.selector)
+        .optional("REPEAT", |(it, _)| {
+            u64::try_from(repeat(it)?.as_millis()).ok().map(format_duration)
+        })
+        .column("CREDENTIALS", |(_, status)| status.credentials.join(","))
+        .optional("E-MAIL", |(it, _)| {
+            let recipients = it.email_to.join(",");
+            (!recipients.is_empty()).then(|| format!("from {} to {recipients}", it.email_from))
+        });
+
+    let failed = receivers(response)
+        .flat_map(|(receiver, status)| status.failed.iter().map(|failed| (&receiver.name, failed)));
+    let failed = Table::of(failed)
+        .column("NAME", |(name, _)| name)
+        .optional("EVENT", |(_, it)| Some(&it.event.as_ref()?.id))
+        .column("ATTEMPTS", |(_, it)| it.attempts)
+        .column("NEXT", |(_, it)| in_future(it.next_attempt.as_ref(), response.time.as_ref()))
+        .column("ERROR", |(_, it)| &it.error)
+        .optional("MESSAGE", |(_, it)| Some(&it.event.as_ref()?.message));
+    text + &settings.section("\nFurther settings:") + &failed.section("\nFailed deliveries:")
 }
 
-/// One row for each URL. Only the first row has the columns of the receiver itself.
-fn url_rows(
-    receiver: &NotificationReceiver,
-    status: &ReceiverStatus,
-    now: Option<&Timestamp>,
-) -> Vec<[String; 9]> {
-    let mut rows = Vec::new();
-    for (number, url) in receiver.urls.iter().enumerate() {
-        let first = |text: String| if number == 0 { text } else { String::new() };
-        rows.push([
-            first(receiver.name.clone()),
-            first(kind_name(receiver.kind()).to_owned()),
-            first(receiver.min_severity.clone()),
-            first(or_dash(&receiver.regions.join(","))),
-            first(status.queue.to_string()),
-            first(status.failed.len().to_string()),
-            last_result(status, url, now),
-            url.clone(),
-            first(status.clusters.map_or_else(|| "-".to_owned(), |it| it.to_string())),
-        ]);
-    }
-    rows
+fn receivers(
+    response: &ListReceiversResponse,
+) -> impl Iterator<Item = (&NotificationReceiver, &ReceiverStatus)> {
+    response.receivers.iter().filter_map(|status| Some((status.receiver.as_ref()?, status)))
 }
 
-/// None if the receiver has none of these settings.
-fn settings_row(status: &ReceiverStatus) -> Option<[String; 5]> {
-    let receiver = status.receiver.as_ref()?;
-    let repeat = repeat(receiver).and_then(|it| u64::try_from(it.as_millis()).ok());
-    let email = (!receiver.email_to.is_empty())
-        .then(|| format!("from {} to {}", receiver.email_from, receiver.email_to.join(",")));
-    let settings = [
-        receiver.selector.clone(),
-        repeat.map(format_duration).unwrap_or_default(),
-        status.credentials.join(","),
-        email.unwrap_or_default(),
-    ];
-    if settings.iter().all(String::is_empty) {
-        return None;
-    }
-    let [selector, repeat, credentials, email] = settings.map(|it| or_dash(&it));
-    Some([receiver.name.clone(), selector, repeat, credentials, email])
+#[derive(Clone, Copy)]
+struct UrlRow<'a> {
+    receiver: &'a NotificationReceiver,
+    status: &'a ReceiverStatus,
+    url: &'a String,
+    is_first: bool,
+}
+
+/// One row for each URL. Only the first row of a receiver has the columns of the receiver itself.
+fn url_table(response: &ListReceiversResponse, urls_max: usize) -> Table<UrlRow<'_>> {
+    let rows = receivers(response).flat_map(|(receiver, status)| {
+        let urls = receiver.urls.iter().take(urls_max).enumerate();
+        urls.map(move |(position, url)| UrlRow { receiver, status, url, is_first: position == 0 })
+    });
+    let once = |row: UrlRow<'_>, text: &str| if row.is_first { text } else { BLANK }.to_owned();
+    Table::of(rows)
+        .column("NAME", |it| once(it, &it.receiver.name))
+        .column("KIND", |it| once(it, kind_name(it.receiver.kind())))
+        .column("SEVERITY", |it| once(it, &it.receiver.min_severity))
+        .column("REGIONS", |it| once(it, &it.receiver.regions.join(",")))
+        .column("QUEUE", |it| once(it, &it.status.queue.to_string()))
+        .column("FAILED", |it| once(it, &it.status.failed.len().to_string()))
+        .column("LAST RESULT", |it| last_result(it.status, it.url, response.time.as_ref()))
+        .column("URL", |it| it.url)
+        .column("CLUSTERS", |it| {
+            once(it, &it.status.clusters.map(|it| it.to_string()).unwrap_or_default())
+        })
 }
 
 /// The time between two reminders or signs of life, if there are any.
 fn repeat(receiver: &NotificationReceiver) -> Option<Duration> {
     Duration::try_from(receiver.repeat?).ok().filter(|it| !it.is_zero())
-}
-
-fn failed_row(name: &str, failed: &FailedNotification, now: Option<&Timestamp>) -> [String; 6] {
-    let event = failed.event.clone().unwrap_or_default();
-    [
-        name.to_owned(),
-        or_dash(&event.id),
-        failed.attempts.to_string(),
-        in_future(failed.next_attempt.as_ref(), now),
-        failed.error.clone(),
-        event.message,
-    ]
 }
 
 fn last_result(status: &ReceiverStatus, url: &str, now: Option<&Timestamp>) -> String {
@@ -272,14 +249,10 @@ fn time_json(time: Option<&Timestamp>) -> Option<String> {
 }
 
 pub(super) fn attempts_text(attempts: &[DeliveryAttempt]) -> String {
-    let rows: Vec<_> = attempts
-        .iter()
-        .map(|attempt| {
-            let result = if attempt.error.is_empty() { "ok" } else { &attempt.error };
-            [attempt.url.clone(), result.to_owned()]
-        })
-        .collect();
-    table(["URL", "RESULT"], &rows)
+    Table::of(attempts)
+        .column("URL", |it| &it.url)
+        .column("RESULT", |it| if it.error.is_empty() { "ok" } else { &it.error })
+        .text()
 }
 
 #[cfg(test)]

@@ -76,7 +76,8 @@ pub(crate) struct Update {
 }
 
 impl Create {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        self.settings.split_ids(&self.options.remote, invocation).await?;
         let request = complete_request(self.destination.resolve()?, self.settings)?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
         if self.replace {
@@ -87,7 +88,8 @@ impl Create {
 }
 
 impl Update {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        self.settings.split_ids(&self.options.remote, invocation).await?;
         let destination = self.destination.resolve()?;
         if destination.kind.is_some() {
             let without_kind = format!(
@@ -109,6 +111,7 @@ impl Update {
         }
 
         let server = self.options.remote.connect_for_plan(invocation).await?;
+        self.clusters.split_ids(&server).await;
         let Destination { name, urls, .. } = destination;
         let all = fetch(&server).await?;
         let mut stored =

@@ -11,6 +11,9 @@ use muster_text::{file_name, go_duration};
 use super::Severity;
 use super::credentials::CredentialFlags;
 use crate::arguments::labels::{self, LabelFlag, TierFlag};
+use crate::client::connect::Invocation;
+use crate::client::remote::Remote;
+use crate::cluster::ids::split_ids;
 use crate::output::Failure;
 
 #[derive(Debug, Args)]
@@ -23,7 +26,7 @@ pub(super) struct Settings {
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     region: Option<Vec<String>>,
     /// Only incidents of the clusters with these IDs.
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    #[arg(long, value_name = "ID")]
     cluster: Option<Vec<String>>,
     /// Only incidents with these labels, in Kubernetes syntax: `team=data,env in (prod, test),!old`.
     /// The keys `region` and `tier` are the attributes.
@@ -62,6 +65,20 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Connects only for IDs with a comma, so that the other settings are checked without a server.
+    pub(super) async fn split_ids(
+        &mut self,
+        remote: &Remote,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        if let Some(ids) = &mut self.cluster
+            && ids.iter().any(|id| id.contains(','))
+        {
+            split_ids(&remote.connect(invocation).await?, ids).await;
+        }
+        Ok(())
+    }
+
     /// In an update, `--region ''` clears the filter. Elsewhere, it selects the clusters without a region.
     pub(super) fn for_update(mut self) -> Settings {
         if self.region.as_ref().is_some_and(|regions| regions == &[""]) {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::health::{SurvivesJson, health_of, level_name, survives_json, survives_text};
 use super::regions::{self, PreferenceJson, TimeoutsJson};
 use crate::format::go_format;
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 
 /// `leader` for `ROLE_LEADER`.
 fn role_text(role: Role) -> String {
@@ -78,53 +78,31 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
     let health = health_of(group);
     let mut reports: Vec<_> = group.replicas.iter().collect();
     reports.sort_by_key(|report| urgency::of_replica(report));
-    let rows: Vec<_> =
-        reports.into_iter().map(|report| member_row(group, &health, report)).collect();
 
-    let header = [
-        "NAME",
-        "ROLE",
-        "STATE",
-        "ID",
-        "TERM",
-        "APPLIED",
-        "LAG",
-        "CONTACT",
-        "DISK",
-        "VERSION",
-        "ZONE",
-        "PEER ADDRESS",
-        "REGION",
-        "RTT",
-    ];
-    format!("{}{}", table(header, &rows), footer(group, &health))
-}
-
-fn member_row(group: &GroupStatus, health: &GroupHealth, report: &Report) -> [String; 14] {
-    let seen = leader_view(group, health, &report.id);
-    let lag = seen.and_then(|(leader, member)| {
-        Some(leader.last_index.saturating_sub(member.matched_index?).to_string())
-    });
-    let contact = seen.and_then(|(_, member)| member.last_contact_ms).map(format_duration);
-    let status = report.status.as_ref();
-    let round_trip = seen.and_then(|(_, member)| member.round_trip_us);
-
-    [
-        report.name.clone(),
-        role_for_people(report),
-        state_of(report).to_owned(),
-        report.id.clone(),
-        or_dash(&status.map(|status| status.term.to_string()).unwrap_or_default()),
-        or_dash(&status.map(|status| status.applied_index.to_string()).unwrap_or_default()),
-        or_dash(&lag.unwrap_or_default()),
-        or_dash(&contact.unwrap_or_default()),
-        or_dash(status.map(disk_text).unwrap_or_default()),
-        or_dash(&status.map(|status| status.version.clone()).unwrap_or_default()),
-        or_dash(&report.zone),
-        report.peer_address.clone(),
-        or_dash(&report.region),
-        or_dash(&round_trip.map(regions::format_round_trip).unwrap_or_default()),
-    ]
+    let seen = |report: &Report| leader_view(group, &health, &report.id);
+    let table = Table::of(reports)
+        .column("NAME", |it| &it.name)
+        .column("ROLE", role_for_people)
+        .column("STATE", state_of)
+        .column("ID", |it| &it.id)
+        .optional("TERM", |it| Some(it.status.as_ref()?.term))
+        .optional("APPLIED", |it| Some(it.status.as_ref()?.applied_index))
+        .optional("LAG", |it| {
+            let (leader, member) = seen(it)?;
+            Some(leader.last_index.saturating_sub(member.matched_index?))
+        })
+        .optional("CONTACT", |it| {
+            seen(it).and_then(|(_, it)| it.last_contact_ms).map(format_duration)
+        })
+        .optional("DISK", |it| it.status.as_ref().map(disk_text))
+        .optional("VERSION", |it| Some(&it.status.as_ref()?.version))
+        .column("ZONE", |it| &it.zone)
+        .column("PEER ADDRESS", |it| &it.peer_address)
+        .column("REGION", |it| &it.region)
+        .optional("RTT", |it| {
+            seen(it).and_then(|(_, it)| it.round_trip_us).map(regions::format_round_trip)
+        });
+    table.text() + &footer(group, &health)
 }
 
 fn footer(group: &GroupStatus, health: &GroupHealth) -> String {

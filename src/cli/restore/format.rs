@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::checklist::{self, Step};
 use crate::format::go_format;
 use crate::format::relative_time::{ago, whole_seconds};
-use crate::format::table::{properties, table};
+use crate::format::table::{Table, properties};
 
 /// The steps are wrapped, so that they fit an ordinary terminal.
 const LINE_CHARACTERS_MAX: usize = 96;
@@ -70,8 +70,12 @@ fn format_quarantine(status: &RestoreStatus) -> String {
 
     let mut text = properties(&lines);
     if !status.strays.is_empty() {
-        let rows: Vec<_> = status.strays.iter().map(stray_row).collect();
-        text.push_str(&table(["ID", "HEARTBEATS", "LAST", "WHY"], &rows));
+        let strays = Table::of(&status.strays)
+            .column("ID", |it| &it.id)
+            .column("HEARTBEATS", |it| it.beats)
+            .column("LAST", |it| whole_seconds(it.last_beat.as_ref()))
+            .column("WHY", stray_reason);
+        text.push_str(&strays.text());
     }
     text
 }
@@ -90,16 +94,14 @@ fn wrap(text: &str) -> Vec<String> {
     lines
 }
 
-fn stray_row(stray: &StrayCluster) -> [String; 4] {
-    let reason = if stray.registered_since {
+fn stray_reason(stray: &StrayCluster) -> &'static str {
+    if stray.registered_since {
         "registered again, but no heartbeat since"
     } else if stray.registered {
         "wrong secret"
     } else {
         "not registered"
-    };
-    let last = whole_seconds(stray.last_beat.as_ref());
-    [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
+    }
 }
 
 #[derive(Serialize)]

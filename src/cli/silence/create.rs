@@ -9,6 +9,7 @@ use super::selection::Selection;
 use super::times::Times;
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::ChangeOptions;
+use crate::cluster::ids::split_ids;
 use crate::cluster::list::fetch_page;
 use crate::cluster::no_match;
 use crate::output::{self, Exit, Failure};
@@ -25,8 +26,8 @@ pub(super) struct Settings {
     #[arg(value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
     ids: Vec<String>,
     /// IDs of single clusters, such as `payroll,search`.
-    #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with_all = ["selector", "region", "tier", "label"])]
-    cluster: Vec<String>,
+    #[arg(long, value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
+    pub(super) cluster: Vec<String>,
     #[arg(long = "name", value_name = "NAME", hide = true)]
     name_flag: Option<String>,
     #[command(flatten)]
@@ -52,8 +53,9 @@ pub(crate) struct Create {
 }
 
 impl Create {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.settings.options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut self.settings.cluster).await;
         self.settings.create(&server, invocation).await
     }
 }

@@ -13,6 +13,7 @@ use super::{check_registered, compat, fetch, is_from_older_server, scripts, unkn
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::effects::EffectJson;
+use crate::cluster::ids::split_ids;
 use crate::cluster::{effects, fleet_failure};
 use crate::output::{self, Exit, Failure};
 
@@ -26,7 +27,7 @@ pub(crate) struct End {
     /// End the named silence only for these clusters, and succeed if it is already over. Without a
     /// name, end all your silences that were started at once for them and have an end. If a cluster
     /// has none of yours, somebody else's maintenance ends, after a question at a terminal.
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    #[arg(long, value_name = "ID")]
     cluster: Vec<String>,
     /// Also delete the schedule, so that the silence does not start again.
     #[arg(long, conflicts_with = "cluster")]
@@ -41,8 +42,9 @@ impl End {
         End { delete: true, ..self }
     }
 
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut self.cluster).await;
         let name = self.name.or(self.name_flag);
         match name.as_deref() {
             None => check_registered(&server, &self.cluster).await?,

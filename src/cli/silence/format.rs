@@ -6,33 +6,19 @@ use muster_base::calendar::Zone;
 use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_system::saturating_cast;
 use muster_text::format_duration;
-use muster_views::fleet::maintenance_text;
+use muster_views::fleet::silenced_text;
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use prost_types::Timestamp;
 use serde::Serialize;
 
 use super::scripts::{ReleasedJson, released_entries, released_json};
-use crate::arguments::listing::{Listing, table_rows};
-use crate::cluster::json::time_json;
+use crate::arguments::listing::Listing;
 use crate::format::changes::Settings;
+use crate::format::go_format::time_json;
 use crate::format::relative_time::{in_future, milliseconds_between, whole_seconds};
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, properties};
 use crate::output;
-
-const RUNNING_HEADER: [&str; 7] =
-    ["NAME", "CLUSTERS", "START", "END", "REASON", "AUTHOR", "MAINTENANCE"];
-const PLANNED_HEADER: [&str; 9] = [
-    "NAME",
-    "CLUSTERS",
-    "NEXT START",
-    "FOR",
-    "SCHEDULE",
-    "TIME ZONE",
-    "REASON",
-    "AUTHOR",
-    "MAINTENANCE",
-];
 
 pub(super) struct Silences {
     pub(super) entries: Vec<MaintenanceWindow>,
@@ -54,14 +40,13 @@ impl Silences {
         let entries = released_entries(&self.entries);
 
         // For a pipe, the planned silences get the same columns as the others.
-        let rows: Vec<_> =
-            entries.iter().map(|it| running_row(it, self.summary.time.as_ref())).collect();
+        let rows = running_table(&entries, self.summary.time.as_ref()).rows();
         let mut names: Vec<String> =
             self.entries.iter().map(|it| shown_name(it).to_owned()).collect();
         names.sort();
         names.dedup();
         let text = tables(&entries, &self.summary);
-        Listing { names, text, rows: table_rows(&table(RUNNING_HEADER, &rows), rows.len()), json }
+        Listing { names, text, rows, json }
     }
 
     pub(super) fn json(&self) -> SilencesJson {
@@ -108,48 +93,36 @@ pub(super) fn settings(silence: &MaintenanceWindow, zone: Zone) -> Settings {
 /// What is running, and then what starts later. A recurring silence can be in both tables.
 fn tables(entries: &[MaintenanceWindow], summary: &SummaryResponse) -> String {
     let now = summary.time.as_ref();
-    let running: Vec<_> =
-        entries.iter().filter(|it| !it.waiting).map(|it| running_row(it, now)).collect();
-    let mut text = format!("{}{}\n", table(RUNNING_HEADER, &running), maintenance_text(summary));
-
-    let planned = entries.iter().filter(|it| it.waiting || !it.schedule.is_empty());
-    let planned: Vec<_> = planned.map(|it| planned_row(it, now)).collect();
-    if !planned.is_empty() {
-        text.extend(["\nPlanned:\n", &table(PLANNED_HEADER, &planned)]);
-    }
-    text
+    let running = running_table(entries.iter().filter(|it| !it.waiting), now);
+    let planned = Table::of(entries.iter().filter(|it| it.waiting || !it.schedule.is_empty()))
+        .column("NAME", |it| &it.name)
+        .column("CLUSTERS", clusters_text)
+        .optional("NEXT START", |it| Some(future_text(&it.next_start?, now)))
+        .column("FOR", |it| format_duration(duration_ms(it)))
+        .column("SCHEDULE", |it| &it.schedule)
+        .column("TIME ZONE", time_zone)
+        .column("REASON", |it| &it.reason)
+        .column("AUTHOR", |it| &it.author)
+        .column("MAINTENANCE", maintenance_flag);
+    format!("{}{}\n{}", running.text(), silenced_text(summary), planned.section("\nPlanned:"))
 }
 
-fn running_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 7] {
-    let end = match silence.end.as_ref() {
-        None => "never".to_owned(),
-        end => format!("{} ({})", whole_seconds(end), in_future(end, now)),
-    };
-    [
-        shown_name(silence).to_owned(),
-        clusters_text(silence),
-        whole_seconds(silence.start.as_ref()),
-        end,
-        or_dash(&silence.reason),
-        or_dash(&silence.author),
-        maintenance_flag(silence),
-    ]
+fn running_table<'a>(
+    silences: impl IntoIterator<Item = &'a MaintenanceWindow>,
+    now: Option<&Timestamp>,
+) -> Table<&'a MaintenanceWindow> {
+    Table::of(silences)
+        .column("NAME", shown_name)
+        .column("CLUSTERS", clusters_text)
+        .column("START", |it| whole_seconds(it.start.as_ref()))
+        .column("END", |it| it.end.map_or("never".to_owned(), |end| future_text(&end, now)))
+        .column("REASON", |it| &it.reason)
+        .column("AUTHOR", |it| &it.author)
+        .column("MAINTENANCE", maintenance_flag)
 }
 
-fn planned_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 9] {
-    let next = silence.next_start.as_ref();
-    let next = next.map(|at| format!("{} ({})", whole_seconds(Some(at)), in_future(Some(at), now)));
-    [
-        silence.name.clone(),
-        clusters_text(silence),
-        or_dash(&next.unwrap_or_default()),
-        format_duration(duration_ms(silence)),
-        or_dash(&silence.schedule),
-        time_zone(silence).to_owned(),
-        or_dash(&silence.reason),
-        or_dash(&silence.author),
-        maintenance_flag(silence),
-    ]
+fn future_text(time: &Timestamp, now: Option<&Timestamp>) -> String {
+    format!("{} ({})", whole_seconds(Some(time)), in_future(Some(time), now))
 }
 
 fn maintenance_flag(silence: &MaintenanceWindow) -> String {
@@ -220,7 +193,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::cluster::json::tests::{NOW, ago};
+    use crate::cluster::examples::{NOW, ago};
 
     #[test]
     fn windows_are_listed_with_their_end_and_their_next_start() {
@@ -261,7 +234,7 @@ mod tests {
             NAME  CLUSTERS  START                 END                              REASON  AUTHOR  MAINTENANCE
             all   all       2021-05-21T19:39:00Z  2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
             disk  lab       -                     2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
-            7 of 7 clusters are in maintenance
+            7 of 7 clusters are silenced
 
             Planned:
             NAME     CLUSTERS   NEXT START                       FOR     SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE

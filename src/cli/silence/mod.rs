@@ -12,11 +12,12 @@ mod update;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    ClusterFilter, FleetCluster, ListRequest, ListSilencesRequest, ListSilencesResponse,
-    MaintenanceWindow, SummaryRequest,
+    ClusterFilter, ListRequest, ListSilencesRequest, ListSilencesResponse, MaintenanceWindow,
+    SummaryRequest,
 };
 use muster_state::selector::Selector;
 use muster_system::saturating_cast;
+use muster_views::cluster::Cluster;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
@@ -31,7 +32,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::change::{Plan, check_found};
 use crate::cluster::list::fetch_page;
-use crate::cluster::scope::{ScopeFlags, label_of};
+use crate::cluster::scope::ScopeFlags;
 use crate::cluster::{fleet_failure, no_match};
 use crate::output::{self, Failure};
 
@@ -106,13 +107,13 @@ impl List {
     }
 }
 
-fn covers_any(silence: &MaintenanceWindow, clusters: &[FleetCluster]) -> bool {
+fn covers_any(silence: &MaintenanceWindow, clusters: &[Cluster]) -> bool {
     if !silence.clusters.is_empty() {
         return clusters.iter().any(|cluster| silence.clusters.contains(&cluster.id));
     }
     // A selector that this release cannot read may match, so its silence stays in the list.
     let selector = Selector::parse(&silence.selector).unwrap_or_default();
-    clusters.iter().any(|cluster| selector.matches(|key| label_of(cluster, key)))
+    clusters.iter().any(|cluster| selector.matches(|key| cluster.label(key)))
 }
 
 impl Describe {
@@ -130,7 +131,7 @@ impl Describe {
 }
 
 /// The silences with this name, or all if it is empty.
-async fn fetch(server: &Server, name: &str) -> Result<ListSilencesResponse, Failure> {
+pub(crate) async fn fetch(server: &Server, name: &str) -> Result<ListSilencesResponse, Failure> {
     let request = ListSilencesRequest { name: name.to_owned() };
     let mut response = server.call(server.fleet().list_silences(request)).await;
     if is_from_older_server(&response) {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::client::connect::Server;
 use crate::client::remote::Format;
 use crate::cluster::change::ChangeOptions;
-use crate::cluster::json::time_json;
+use crate::format::go_format::time_json;
 use crate::output::{self, Exit, Failure};
 use crate::silence::format::{SilenceJson, silence_json};
 use crate::silence::plan::plan_of;
@@ -106,13 +106,9 @@ pub(crate) fn print_result(
     options.print("changed", &plan)?;
     let (Some(stored), Format::Table) = (stored, options.remote.output) else { return Ok(()) };
     match stored.end.and_then(|end| zone.format(log_time(end).as_micros())) {
-        Some(end) => output::data(&format!("{} until {end}\n", condition(stored))),
-        None => output::data("muted without an end\n"),
+        Some(end) => output::data(&format!("silenced until {end}\n")),
+        None => output::data("silenced without an end\n"),
     }
-}
-
-fn condition(silence: &MaintenanceWindow) -> &'static str {
-    if is_maintenance(silence) { "in maintenance" } else { "muted" }
 }
 
 fn planned_text(planned: &MaintenanceWindow, options: &ChangeOptions, zone: Zone) -> String {
@@ -124,7 +120,7 @@ fn planned_text(planned: &MaintenanceWindow, options: &ChangeOptions, zone: Zone
         (true, false) => "would start a silence of".to_owned(),
         (false, true) if is_maintenance(planned) => format!("maintenance starts at {start}:"),
         (false, true) => format!("the silence starts at {start}:"),
-        (false, false) => format!("{} until {end}:", condition(planned)),
+        (false, false) => format!("silenced until {end}:"),
     }
 }
 

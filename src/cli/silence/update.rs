@@ -9,6 +9,7 @@ use super::create::Settings;
 use super::{fetch, scripts};
 use crate::arguments::list_edit::ClusterEdit;
 use crate::client::connect::Invocation;
+use crate::cluster::ids::split_ids;
 use crate::cluster::no_match;
 use crate::output::Failure;
 
@@ -27,6 +28,8 @@ pub(crate) struct Update {
 impl Update {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.settings.options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut self.settings.cluster).await;
+        self.clusters.split_ids(&server).await;
         let name = self.settings.name().unwrap_or_default();
         let listed = fetch(&server, name).await?;
         let now = listed.time.unwrap_or_default();

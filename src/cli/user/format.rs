@@ -6,35 +6,23 @@ use prost_types::Timestamp;
 use serde::Serialize;
 
 use crate::access::{AccessJson, access_json};
-use crate::cluster::json::time_json;
 use crate::directory::format::{RemovalJson, removal_json};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::ago;
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 use crate::user::locks::{LockJson, lock_json};
 
 pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) -> String {
-    if accounts.is_empty() {
-        return "no accounts\n".to_owned();
-    }
-    let row = |account: &UserAccount| {
-        [
-            or_dash(&account.address),
-            account_name(account),
-            account_state(account).to_owned(),
-            ago(account.last_login_at.as_ref(), now),
-            or_dash(&account.groups.join(", ")),
-        ]
-    };
+    let mut table = Table::of(accounts)
+        .column("ADDRESS", |it| &it.address)
+        .column("ACCOUNT", account_name)
+        .column("STATE", account_state)
+        .column("LAST LOGIN", |it| ago(it.last_login_at.as_ref(), now))
+        .column("GROUPS", |it| it.groups.join(", "));
     if accounts.iter().any(|account| totp_state(account).is_some()) {
-        let with_totp = |account: &UserAccount| {
-            let [address, name, state, login, groups] = row(account);
-            [address, name, state, login, groups, or_dash(totp_state(account).unwrap_or_default())]
-        };
-        let rows: Vec<_> = accounts.iter().map(with_totp).collect();
-        return table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS", "TOTP"], &rows);
+        table = table.optional("TOTP", totp_state);
     }
-    let rows: Vec<_> = accounts.iter().map(row).collect();
-    table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS"], &rows)
+    table.text_or("no accounts")
 }
 
 #[derive(Serialize)]

@@ -13,7 +13,6 @@ use muster_views::enrollment::ended_tokens_text;
 use muster_views::management::lock_state;
 use muster_views::urgency;
 use muster_views::users::account_name;
-use prost_types::Timestamp;
 use serde::Serialize;
 use tokio::time::Instant;
 use tonic::Code;
@@ -24,10 +23,10 @@ use crate::arguments::name::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::Remote;
-use crate::cluster::json::time_json;
 use crate::cluster::{fleet_failure, no_match};
+use crate::format::go_format::time_json;
 use crate::format::relative_time::{ago, whole_seconds};
-use crate::format::table::{or_dash, properties, table};
+use crate::format::table::{Table, or_dash, properties};
 use crate::output::{self, Exit, Failure};
 use crate::user::all_accounts;
 
@@ -324,42 +323,53 @@ async fn list(
         lost: &orphaned,
     });
     locks.sort_by_key(urgency::of_lock);
-    let rows: Vec<_> = locks.iter().map(|it| row(it, now.as_ref())).collect();
-    let header = ["USER", "STATE", "LOCKED BY", "CLUSTERS", "REASON"];
-    let text = if rows.is_empty() { "no locks\n".to_owned() } else { table(header, &rows) };
-    let users = rows.into_iter().map(|[user, ..]| user).collect();
+    let rows = locks.iter().filter_map(|status| Some((status.lock.as_ref()?, status)));
+    let users = rows.clone().map(|(lock, _)| lock.user.clone()).collect();
+    let text = Table::of(rows)
+        .column("USER", |(lock, _)| &lock.user)
+        .column("STATE", |(lock, _)| lock_state(lock, |time| ago(time.as_ref(), now.as_ref())))
+        .column("LOCKED BY", |(lock, _)| &lock.locked_by)
+        .column("CLUSTERS", |(_, status)| clusters_text(status))
+        .column("REASON", |(lock, _)| &lock.reason)
+        .text_or("no locks");
     remote.print(Listing::of_table(users, text, json))
 }
 
-fn row(status: &LockStatus, now: Option<&Timestamp>) -> [String; 5] {
-    let lock = status.lock.clone().unwrap_or_default();
-    let state = lock_state(&lock, |time| ago(time.as_ref(), now));
-    let clusters = format!(
-        "{} confirmed, {} pending, {} unreachable, {} unmanaged",
-        status.confirmed, status.pending, status.unreachable, status.unmanaged
-    );
-    [lock.user, state, or_dash(&lock.locked_by), clusters, or_dash(&lock.reason)]
+fn clusters_text(status: &LockStatus) -> String {
+    let LockStatus { confirmed, pending, unreachable, unmanaged, .. } = status;
+    format!(
+        "{confirmed} confirmed, {pending} pending, {unreachable} unreachable, {unmanaged} unmanaged"
+    )
 }
 
 fn description(found: &DescribeLockResponse) -> String {
     let status = found.status.clone().unwrap_or_default();
-    let [user, state, by, clusters, reason] = row(&status, found.time.as_ref());
-    let mut lines = vec![("user", user), ("state", state), ("locked by", by), ("reason", reason)];
-    if let Some(lock) = &status.lock
-        && lock.unlocked_at.is_none()
-    {
+    let lock = status.lock.clone().unwrap_or_default();
+    let mut lines = vec![
+        ("user", lock.user.clone()),
+        ("state", lock_state(&lock, |time| ago(time.as_ref(), found.time.as_ref()))),
+        ("locked by", or_dash(&lock.locked_by)),
+        ("reason", or_dash(&lock.reason)),
+    ];
+    if status.lock.is_some() && lock.unlocked_at.is_none() {
         lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
-        lines.extend(muster_views::management::lock_fields(lock));
+        lines.extend(muster_views::management::lock_fields(&lock));
     }
-    lines.push(("clusters", clusters));
+    lines.push(("clusters", clusters_text(&status)));
 
     let rows = cluster_rows(found, &status);
-    let text = properties(&lines);
-    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+    let table = Table::of(&rows)
+        .column("CLUSTER", |(id, ..)| id)
+        .column("STATE", |(_, state, _)| state_name(*state))
+        .column("REASON", |(.., reason)| reason);
+    properties(&lines) + &table.section("")
 }
 
 /// The first clusters of each state, each group followed by the number of the omitted ones.
-fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<[String; 3]> {
+fn cluster_rows<'a>(
+    found: &'a DescribeLockResponse,
+    status: &LockStatus,
+) -> Vec<(String, LockState, &'a str)> {
     let mut rows = Vec::new();
     for (state, total) in [
         (LockState::Pending, status.pending),
@@ -367,14 +377,13 @@ fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<[Strin
         (LockState::Unmanaged, status.unmanaged),
         (LockState::Confirmed, status.confirmed),
     ] {
-        let name = state_name(state);
         let mut more = total;
         for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {
-            rows.push([cluster.id.clone(), name.to_owned(), or_dash(&cluster.reason)]);
+            rows.push((cluster.id.clone(), state, cluster.reason.as_str()));
             more = more.saturating_sub(1);
         }
         if more > 0 {
-            rows.push([format!("and {more} more"), name.to_owned(), or_dash("")]);
+            rows.push((format!("and {more} more"), state, ""));
         }
     }
     rows

@@ -10,7 +10,7 @@ use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::Invocation;
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::{ago, in_future, whole_seconds};
-use crate::format::table::{or_dash, table};
+use crate::format::table::Table;
 use crate::output::{self, Failure};
 
 /// Clients that a row of the table names.
@@ -109,27 +109,24 @@ impl List {
 }
 
 fn sessions_table(sessions: &[BrowserSession], now: Option<&Timestamp>) -> String {
-    let rows: Vec<_> = sessions.iter().map(|it| row(it, now)).collect();
-    table(["ID", "USER", "CONNECTOR", "ADDRESS", "STARTED", "EXPIRES", "CLIENTS"], &rows)
+    Table::of(sessions)
+        .column("ID", |it| &it.id)
+        .column("USER", |it| &it.user)
+        .column("CONNECTOR", |it| &it.connector)
+        .column("ADDRESS", |it| &it.address)
+        .column("STARTED", |it| ago(it.created_at.as_ref(), now))
+        .column("EXPIRES", |it| in_future(it.expires_at.as_ref(), now).replace("now", "expired"))
+        .column("CLIENTS", clients_text)
+        .text()
 }
 
-fn row(session: &BrowserSession, now: Option<&Timestamp>) -> [String; 7] {
+fn clients_text(session: &BrowserSession) -> String {
     let mut clients: Vec<String> = session.clients.iter().take(CLIENTS_SHOWN).cloned().collect();
-    let expires = in_future(session.expires_at.as_ref(), now);
     let hidden = session.clients.len() - clients.len();
     if hidden > 0 {
         clients.push(format!("{hidden} more"));
     }
-
-    [
-        session.id.clone(),
-        session.user.clone(),
-        session.connector.clone(),
-        or_dash(&session.address),
-        ago(session.created_at.as_ref(), now),
-        if expires == "now" { "expired".to_owned() } else { expires },
-        clients.join(", "),
-    ]
+    clients.join(", ")
 }
 
 #[derive(Serialize)]

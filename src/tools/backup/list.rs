@@ -7,7 +7,7 @@ use muster_cli::arguments::listing::{ListOptions, Listing};
 use muster_cli::client::connect::Invocation;
 use muster_cli::client::remote::request_failure;
 use muster_cli::format::relative_time::whole_seconds;
-use muster_cli::format::table::table;
+use muster_cli::format::table::Table;
 use muster_cli::output::{self, Failure};
 use muster_proto::v1::{BackupFile, ListBackupsRequest};
 use prost_types::Timestamp;
@@ -44,8 +44,13 @@ impl List {
         };
 
         let names = backups.iter().map(|backup| backup.name.to_string()).collect();
-        let rows: Vec<_> = backups.iter().map(row).collect();
-        let text = table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows);
+        let text = Table::of(&backups)
+            .column("NAME", |it| it.name)
+            .column("KIND", |it| kind(it.name))
+            .column("WRITTEN", written)
+            .column("BYTES", |it| it.bytes)
+            .column("GROUP", |it| group_of(it.name))
+            .text();
         let backups = backups.iter().map(object).collect();
         self.remote.print(Listing::of_table(names, text, BackupsJson { backups }))
     }
@@ -106,11 +111,6 @@ fn kind(name: BackupName) -> &'static str {
 
 fn written(backup: &StoredBackup) -> String {
     whole_seconds(Some(&clock::to_message(backup.written)))
-}
-
-fn row(backup: &StoredBackup) -> [String; 5] {
-    let StoredBackup { name, bytes, .. } = *backup;
-    [name.to_string(), kind(name).to_owned(), written(backup), bytes.to_string(), group_of(name)]
 }
 
 #[derive(Serialize)]

@@ -14,7 +14,7 @@ use muster_backup::{
 use muster_base::secrets::data_key::DataKey;
 use muster_cli::client::connect::{Invocation, Server};
 use muster_cli::client::remote::{Format, Remote, request_failure};
-use muster_cli::format::table::table;
+use muster_cli::format::table::Table;
 use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
@@ -453,21 +453,19 @@ fn format_verifications(
     format: Format,
 ) -> String {
     match format {
-        Format::Table => {
-            let rows = results.iter().map(|(name, result)| {
-                let [index, clusters, result] = match result {
-                    Ok(Summary { index, state: Some(state) }) => {
-                        [index.to_string(), state.clusters.to_string(), "ok".into()]
-                    }
-                    Ok(Summary { index, state: None }) => {
-                        [index.to_string(), "-".into(), "ok, only the checksums".into()]
-                    }
-                    Err(defect) => ["-".into(), "-".into(), defect.reason.clone()],
-                };
-                [name.to_string(), group_of(*name), index, clusters, result]
-            });
-            table(["NAME", "GROUP", "INDEX", "CLUSTERS", "RESULT"], &rows.collect::<Vec<_>>())
-        }
+        Format::Table => Table::of(results)
+            .column("NAME", |(name, _)| name)
+            .column("GROUP", |(name, _)| group_of(*name))
+            .optional("INDEX", |(_, result)| Some(result.as_ref().ok()?.index))
+            .optional("CLUSTERS", |(_, result)| {
+                Some(result.as_ref().ok()?.state.as_ref()?.clusters)
+            })
+            .column("RESULT", |(_, result)| match result {
+                Ok(Summary { state: Some(_), .. }) => "ok",
+                Ok(Summary { state: None, .. }) => "ok, only the checksums",
+                Err(defect) => &defect.reason,
+            })
+            .text(),
         Format::Json => {
             let backups = results.iter().map(|(name, result)| verification_json(*name, result));
             output::json_text(VerificationsJson { backups: backups.collect() })

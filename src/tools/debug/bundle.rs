@@ -5,7 +5,7 @@ use std::io;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use muster_base::secrets::redact;
-use muster_cli::format::table::table;
+use muster_cli::format::table::Table;
 use muster_cli::output::Failure;
 use muster_text::escape::escape;
 
@@ -37,11 +37,11 @@ impl Bundle {
 
     /// The list of the files, and of what is missing.
     pub(super) fn contents(&self) -> String {
-        let row = |it: &BundleFile| {
-            [it.path.clone(), it.text.len().to_string(), it.description.to_owned()]
-        };
-        let rows: Vec<_> = self.files.iter().map(row).collect();
-        table(["FILE", "BYTES", "CONTENT"], &rows) + &self.missing.concat()
+        let files = Table::of(&self.files)
+            .column("FILE", |it| &it.path)
+            .column("BYTES", |it| it.text.len())
+            .column("CONTENT", |it| it.description);
+        files.text() + &self.missing.concat()
     }
 
     /// A tar.gz archive with all files in `folder`, and their list. `time` is in seconds since the

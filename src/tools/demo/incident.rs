@@ -156,7 +156,7 @@ impl IncidentDemo<'_> {
         )
         .await?;
         let condition = muster_views::condition::describe(
-            &described.cluster.unwrap_or_default(),
+            &described.cluster.unwrap_or_default().into(),
             described.time,
         );
         self.chapter.step(&format!("{id} is {}", condition.line()));

@@ -1,6 +1,6 @@
 //! The plan of a migration as text and as JSON. Neither contains secrets.
 
-use muster_cli::format::table::{or_dash, table};
+use muster_cli::format::table::Table;
 use muster_text::escape::escape_line;
 use serde::Serialize;
 
@@ -14,12 +14,14 @@ pub(super) fn text(plan: &Plan) -> String {
     let mut parts = Vec::new();
     for (heading, steps) in [("MIGRATED", &plan.steps), ("ALREADY IN THE GROUP", &plan.unchanged)] {
         if !steps.is_empty() {
-            parts.push(table([heading, "COUNT", "NAMES"], &rows(steps)));
+            parts.push(steps_table(heading, steps));
         }
     }
     if !plan.omissions.is_empty() {
-        let rows = plan.omissions.iter().map(|it| [it.what.clone(), it.reason.clone()]);
-        parts.push(table(["NOT MIGRATED", "REASON"], &rows.collect::<Vec<_>>()));
+        let omissions = Table::of(&plan.omissions)
+            .column("NOT MIGRATED", |it| &it.what)
+            .column("REASON", |it| &it.reason);
+        parts.push(omissions.text());
     }
     if !plan.notes.is_empty() {
         let notes = plan.notes.iter().map(|note| ["note: ", &escape_line(note), "\n"].concat());
@@ -29,18 +31,21 @@ pub(super) fn text(plan: &Plan) -> String {
 }
 
 /// One row for each kind. Steps of a kind are adjacent.
-fn rows(steps: &[Step]) -> Vec<[String; 3]> {
-    let row = |steps: &[Step]| {
+fn steps_table(heading: &str, steps: &[Step]) -> String {
+    let names = |steps: &[Step]| {
         let mut names: Vec<&str> = steps.iter().map(Step::name).collect();
         names.dedup();
         if names.len() > NAMES_MAX {
             names.truncate(NAMES_MAX);
             names.push("…");
         }
-        let kind = steps.first().map_or("", Step::kind);
-        [kind.to_owned(), steps.len().to_string(), or_dash(&names.join(", "))]
+        names.join(", ")
     };
-    steps.chunk_by(|one, other| one.kind() == other.kind()).map(row).collect()
+    Table::of(steps.chunk_by(|one, other| one.kind() == other.kind()))
+        .optional(heading, |steps| steps.first().map(Step::kind))
+        .column("COUNT", <[Step]>::len)
+        .column("NAMES", names)
+        .text()
 }
 
 #[derive(Serialize)]

@@ -3,12 +3,14 @@
 use std::fmt;
 
 use askama::filters::HtmlSafe;
-use muster_proto::v1::{FleetCluster, Liveness};
+use muster_proto::v1::Liveness;
 use muster_state::auth::user_name::UserName;
 use muster_system::saturating_cast;
 use muster_text::format_duration;
 use muster_types::component::Component;
+use muster_views::cluster::Cluster;
 use muster_views::fleet::rfc3339;
+use muster_views::incident::Severity;
 use prost_types::Timestamp;
 
 use super::request_context::{RequestContext, url};
@@ -36,27 +38,51 @@ impl fmt::Display for Time {
     }
 }
 
+/// A time in the visitor's zone.
+struct Local {
+    date: time::Date,
+    time: time::Time,
+    zone: String,
+}
+
+impl Local {
+    fn at(seconds: i64) -> Option<Local> {
+        let zone = visitor_zone::current();
+        let local = time::UtcDateTime::from_unix_timestamp(zone.local(seconds)?).ok()?;
+        Some(Local { date: local.date(), time: local.time(), zone: zone.abbreviation(seconds) })
+    }
+
+    fn exact(&self) -> String {
+        let (hour, minute, second) = self.time.as_hms();
+        format!("{} {hour:02}:{minute:02}:{second:02} {}", self.date, self.zone)
+    }
+}
+
 impl Time {
     /// Such as `2030-01-31 14:05:00 CET`.
     pub(super) fn exact(time: Option<Timestamp>) -> Time {
-        let Some(Timestamp { seconds, .. }) = time else { return Time::default() };
-        let zone = visitor_zone::current();
-        let in_rfc3339 = |seconds| rfc3339(Some(Timestamp { seconds, nanos: 0 }));
-
-        let local = zone.local(seconds).map(in_rfc3339).unwrap_or_default();
-        let text =
-            local.replace('T', " ").replace('Z', &format!(" {}", zone.abbreviation(seconds)));
-        Time { utc: in_rfc3339(seconds), title: text.clone(), text }
+        Time::with_text(time, Local::exact)
     }
 
     /// Such as `2030-01-31 14:05 CET`.
     pub(super) fn minute(time: Option<Timestamp>) -> Time {
-        let exact = Time::exact(time);
-        let text = exact
-            .text
-            .rsplit_once(' ')
-            .and_then(|(clock, zone)| Some(format!("{} {zone}", clock.rsplit_once(':')?.0)));
-        Time { text: text.unwrap_or_default(), ..exact }
+        Time::with_text(time, |Local { date, time, zone }| {
+            format!("{date} {:02}:{:02} {zone}", time.hour(), time.minute())
+        })
+    }
+
+    /// Such as `2030-01-31`.
+    pub(super) fn day(time: Option<Timestamp>) -> Time {
+        Time::with_text(time, |local| local.date.to_string())
+    }
+
+    fn with_text(time: Option<Timestamp>, text: impl Fn(&Local) -> String) -> Time {
+        let Some(Timestamp { seconds, .. }) = time else { return Time::default() };
+        let utc = rfc3339(Some(Timestamp { seconds, nanos: 0 }));
+        match Local::at(seconds) {
+            Some(local) => Time { utc, title: local.exact(), text: text(&local) },
+            None => Time::default(),
+        }
     }
 
     /// Without the element.
@@ -165,9 +191,9 @@ impl Badge {
         Badge { tone, text }
     }
 
-    pub(super) fn of_cluster(cluster: &FleetCluster) -> Badge {
-        let badge = Badge::of_liveness(cluster.liveness());
-        match Component::named(&cluster.component) {
+    pub(super) fn of_cluster(cluster: &Cluster) -> Badge {
+        let badge = Badge::of_liveness(cluster.liveness);
+        match cluster.component.as_deref().and_then(Component::named) {
             Some(component) => Badge { text: component.heading(), ..badge },
             None if cluster.recovered => Badge::new(Tone::Info, "Up again"),
             None if cluster.last_heartbeat.is_none() => Badge { tone: Tone::Idle, ..badge },
@@ -183,11 +209,11 @@ impl Badge {
         }
     }
 
-    pub(super) fn of_severity(severity: &str) -> Badge {
+    pub(super) fn of_severity(severity: &Severity) -> Badge {
         match severity {
-            "critical" => Badge::new(Tone::Bad, "Critical"),
-            "warning" => Badge::new(Tone::Warn, "Warning"),
-            _ => Badge::new(Tone::Idle, "Info"),
+            Severity::Critical => Badge::new(Tone::Bad, "Critical"),
+            Severity::Warning => Badge::new(Tone::Warn, "Warning"),
+            Severity::Info | Severity::Other(_) => Badge::new(Tone::Idle, "Info"),
         }
     }
 }

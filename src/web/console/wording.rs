@@ -2,6 +2,7 @@
 
 use muster_state::events::{all_kinds, kind_name};
 use muster_text::go_duration;
+use muster_views::fleet::with_silenced;
 
 use super::text::{count, sentence};
 
@@ -26,22 +27,15 @@ pub(super) fn message(text: &str, subject: &str) -> String {
 
 /// The words of the `subject`, which is a user's text, stay as they are.
 pub(super) fn plain(text: &str, subject: &str) -> String {
+    let text = with_silenced(text, subject);
     let words = text.split(' ').map(|part| {
         let word = part.trim_matches(['(', ')', ',', ':', ';']);
-        match replacement(word) {
+        match constant_in_words(word).or_else(|| duration_in_words(word)) {
             Some(new) if !subject.split(' ').any(|own| own == word) => part.replace(word, &new),
             _ => part.to_owned(),
         }
     });
     words.collect::<Vec<_>>().join(" ").replace("up to 0s", "less than a second")
-}
-
-fn replacement(word: &str) -> Option<String> {
-    match word {
-        "muted" => Some("silenced".to_owned()),
-        "unmuted" => Some("no longer silenced".to_owned()),
-        _ => constant_in_words(word).or_else(|| duration_in_words(word)),
-    }
 }
 
 /// The type of an event, such as `LicenseExpiring`.

@@ -86,5 +86,5 @@ async fn a_maintenance_covers_all_its_regions() {
     }
     cli.ok(&["silence", "create", "up", "--region", "eu,us", "--for", "1h", "--yes"]);
     let listed = cli.ok(&["silence", "list"]);
-    assert!(listed.contains("2 of 3 clusters are in maintenance"), "{listed}");
+    assert!(listed.contains("2 of 3 clusters are silenced"), "{listed}");
 }

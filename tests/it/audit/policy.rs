@@ -126,7 +126,7 @@ async fn records_and_events_say_what_was_changed() {
     );
     assert_eq!(changes[2], "2 clusters: muted; IDs: localhost, payroll");
     let events = cli.ok(&["cluster", "events", "--cluster", "payroll"]);
-    assert!(events.contains("cluster payroll updated: muted"), "{events}");
+    assert!(events.contains("cluster payroll updated: silenced"), "{events}");
 
     let long = "x".repeat(600);
     cli.ok(&["license", "add-cluster", "--id", &long, "--address", "grpc://member:1"]);

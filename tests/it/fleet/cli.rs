@@ -116,7 +116,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert!(cli.ok(&in_region).ends_with(": 1 cluster: pach-1\n"));
     let listed = cli.ok(&["silence", "list"]);
     assert!(listed.contains("region=eu") && listed.contains("new release"), "{listed}");
-    assert!(cli.ok(&["cluster", "list"]).contains("in maintenance"));
+    assert!(cli.ok(&["cluster", "list"]).contains("silenced"));
     cli.ok(&["silence", "end", "upgrade"]);
     let of = |id| json(&cli, &["cluster", "describe", id])["maintenance_until"].clone();
     assert_eq!(of("pach-1"), Value::Null);
@@ -197,7 +197,7 @@ async fn several_clusters_are_changed_after_a_confirmation() {
     assert_eq!(muted(), false);
     assert_eq!(
         cli.ok(&[&set[..], &["--yes"]].concat()),
-        "changed 2 clusters: pach-1, pach-2\nmuted without an end\n"
+        "changed 2 clusters: pach-1, pach-2\nsilenced without an end\n"
     );
     assert_eq!(muted(), true);
     cli.ok(&["cluster", "outage", "--from", "20m", "--until", "10m", "--region", "eu"]);

@@ -211,6 +211,42 @@ async fn lists_are_narrowed_to_the_selected_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
+    let admin = fleet_in_two_regions().await;
+    assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a\nb\n");
+    admin.ok("license add-cluster --id a,b --address grpc://127.0.0.1:1");
+
+    assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a,b\n");
+    for command in
+        ["cluster label --cluster a,b old=yes", "silence create s --cluster a,b --for 1h"]
+    {
+        assert_eq!(admin.json(command)["ids"], serde_json::json!(["a,b"]), "{command}");
+    }
+    assert_eq!(admin.json("silence end s --cluster a,b")["clusters"], 1);
+    admin.ok("policy create p --cluster a,b --group g --role repoReader --yes");
+    assert!(admin.ok("export").contains("a%2Cb"));
+
+    admin.ok("cluster delete a,b --yes");
+    let listed = admin.json("cluster events --cluster a,b");
+    let events = listed["events"].as_array().unwrap();
+    assert!(!events.is_empty() && events.iter().all(|it| it["subject"] == "a,b"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_silence_counts_as_silenced() {
+    let admin = fleet_in_two_regions().await;
+    admin.ok("cluster update a --mute");
+    admin.ok("silence create b --for 1h");
+
+    assert!(admin.ok("silence list").contains("2 of 3 clusters are silenced"));
+    assert!(admin.run("status").out.contains("2 of the 3 silenced"));
+    for command in ["cluster list -o wide", "cluster describe a", "cluster events"] {
+        let shown = admin.ok(command);
+        assert!(shown.contains("silenced") && !shown.contains(" muted"), "{command}: {shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_no_cluster_has_causes_a_warning() {
     let admin = fleet_in_two_regions().await;
     let region = r#"no cluster has the region "EU"; the closest is "eu""#;

@@ -43,7 +43,8 @@ async function findAndSilenceUnhealthyCluster(site, page) {
   await follow(page, link(page, 'Open the cluster'));
   await sees(page, 'till');
 
-  await follow(page, link(page, 'Silence for maintenance'));
+  await follow(page, link(page, 'Silence'));
+  await page.getByLabel('Downtime').selectOption('Counts as maintenance');
   await fill(page, { name: 'repair' });
   await page.getByLabel('Duration').selectOption('2 hours');
   await confirm(page, 'Create the silence', /incidents end .* 1 cluster: till/);

@@ -417,11 +417,12 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
     let windows = monitoring.planned_silences().iter();
-    let in_maintenance: u64 = search
-        .scan(fleet.iter())
-        .filter(|(id, cluster)| !cluster.is_own_registration(id))
-        .map(|(_, cluster)| u64::from(evaluator.maintenance_end(cluster, now).is_some()))
-        .sum();
+    let mut in_maintenance = 0;
+    let mut silenced_clusters = 0;
+    for (_, cluster) in search.scan(fleet.iter()).filter(|(id, it)| !it.is_own_registration(id)) {
+        in_maintenance += u64::from(evaluator.maintenance_end(cluster, now).is_some());
+        silenced_clusters += u64::from(evaluator.silenced_by(cluster, now).is_some());
+    }
 
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
@@ -440,6 +441,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         own_registration: own_registration(state, now),
         managed: count_managed(search, state),
         in_maintenance,
+        silenced_clusters: Some(silenced_clusters),
         silenced: silenced(search, state, now),
         receivers: count_routed_receivers(state),
         suppressed: count_suppressed(search, state),

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{AgentReport, Label};
-use muster_proto::v1::{FleetCluster, IntervalSource, ListRequest, SetAttributesRequest};
+use muster_proto::v1::{IntervalSource, ListRequest, SetAttributesRequest};
 use muster_state::fleet::attributes::check_report;
 use muster_state::limits;
+use muster_views::cluster::Cluster as Registered;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -54,14 +55,18 @@ impl Kind for Cluster {
     const NOUN: &'static str = "cluster";
     const COUNT_MAX: usize = limits::CLUSTERS_MAX;
 
-    type Stored = FleetCluster;
+    type Stored = Registered;
 
-    async fn list(server: &Server) -> Result<BTreeMap<String, FleetCluster>, Status> {
+    async fn list(server: &Server) -> Result<BTreeMap<String, Registered>, Status> {
         let mut all = BTreeMap::new();
         let mut request = ListRequest::default();
         loop {
             let page = server.call(server.fleet().list(request.clone())).await?;
-            all.extend(page.clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)));
+            all.extend(
+                Registered::all(page.clusters)
+                    .into_iter()
+                    .map(|cluster| (cluster.id.clone(), cluster)),
+            );
             if page.next_page_token.is_empty() {
                 return Ok(all);
             }
@@ -70,16 +75,17 @@ impl Kind for Cluster {
     }
 
     /// Without what the agent reports, and without a muting that ends by itself.
-    fn exported(stored: &FleetCluster) -> Cluster {
+    fn exported(stored: &Registered) -> Cluster {
         let labels = stored.labels.iter().filter(|(key, _)| !stored.reported_labels.contains(key));
         let labels = labels.map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
         let is_muted = stored.muted && stored.muted_until.is_none();
-        let has_interval = stored.interval_source() == IntervalSource::Configured;
+        let has_interval = stored.interval_source == IntervalSource::Configured;
+        let interval = stored.interval.filter(|_| has_interval).and_then(|it| it.try_into().ok());
         Cluster {
             region: if stored.region_reported { None } else { if_set(stored.region.clone()) },
             tier: if_set(stored.tier.clone()),
             labels: if_set(labels),
-            interval: if has_interval { Duration::from_message(stored.interval) } else { None },
+            interval: Duration::from_message(interval),
             muted: if_set(is_muted),
             mute_reason: if is_muted { if_set(stored.mute_reason.clone()) } else { None },
         }
@@ -88,7 +94,7 @@ impl Kind for Cluster {
     async fn plan(
         &self,
         context: &Context<'_>,
-        target: Target<'_, FleetCluster>,
+        target: Target<'_, Registered>,
     ) -> Result<Outcome, EntryProblem> {
         let unknown = || EntryProblem::new("", "the cluster is not registered: enroll it first");
         let stored = &with_only_own_mute(target.stored.ok_or_else(unknown)?.clone());
@@ -124,7 +130,7 @@ impl Kind for Cluster {
 
     fn check_together(
         entries: &BTreeMap<String, (Cluster, SourceLocation)>,
-        stored: &BTreeMap<String, FleetCluster>,
+        stored: &BTreeMap<String, Registered>,
         problems: &mut Problems,
     ) {
         let others = stored.iter().filter(|(id, _)| !entries.contains_key(*id));
@@ -155,7 +161,7 @@ impl Kind for Cluster {
         }
     }
 
-    async fn prune(_: &Context<'_>, _: &str, _: &FleetCluster) -> Result<Option<Outcome>, Status> {
+    async fn prune(_: &Context<'_>, _: &str, _: &Registered) -> Result<Option<Outcome>, Status> {
         Ok(None)
     }
 
@@ -215,7 +221,7 @@ impl Cluster {
 }
 
 /// Names the labels that the request sets to the value which the agent has reported.
-fn adoption_notes(stored: &FleetCluster, request: &SetAttributesRequest) -> Vec<String> {
+fn adoption_notes(stored: &Registered, request: &SetAttributesRequest) -> Vec<String> {
     let mut notes = Vec::new();
     for key in &stored.reported_labels {
         if request.set_labels.get(key) == stored.labels.get(key) {
@@ -250,7 +256,7 @@ mod tests {
     fn too_many_regions_are_found_before_the_first_change() {
         let source = Rc::new(Source { name: "f".to_owned(), directory: <_>::default() });
         let ids = || (0..=limits::REGION_TIERS_MAX).map(|number| format!("{number:04}"));
-        let stored = ids().map(|id| (id, FleetCluster::default())).collect();
+        let stored = ids().map(|id| (id, Registered::default())).collect();
         let check = |region: fn(&str) -> &str| {
             let entries = ids().map(|id| {
                 let entry = Cluster { region: Some(region(&id).to_owned()), ..Cluster::default() };

@@ -6,10 +6,10 @@ use muster_pachyderm::auth_v2::OidcConfig;
 use muster_pachyderm::enterprise_v2::State;
 use muster_proto::v1::{
     ClusterFilter, DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse,
-    FleetCluster, ListRequest,
+    ListRequest,
 };
+use muster_views::cluster::Cluster;
 use muster_views::enrollment::console_client;
-use muster_views::fleet::is_managed;
 use muster_views::user_address::{needs_repair, repair_command};
 use tonic::Code;
 
@@ -102,7 +102,7 @@ impl Enrollment<'_> {
         if found.cluster() == EnrollAction::Update && may_be_outdated {
             is_secret_new = self.check_is_not_replaced(&plan.request).await?;
         }
-        let has_agent = registered.as_ref().is_some_and(is_managed);
+        let has_agent = registered.as_ref().is_some_and(|it| it.managed);
         plan.keeps_agent = has_agent && !is_secret_new && plan.facts.is_robot_token_valid;
         if has_agent && !plan.keeps_agent {
             let text = "the cluster's agent stops working until it gets the new credentials";
@@ -155,7 +155,7 @@ impl Enrollment<'_> {
     fn add_current_secrets(
         &self,
         plan: &mut EnrollPlan,
-        registered: Option<&FleetCluster>,
+        registered: Option<&Cluster>,
     ) -> Result<(), Failure> {
         if let Some(login) = &plan.facts.login
             && !self.token.is_empty()
@@ -185,7 +185,7 @@ impl Enrollment<'_> {
     fn user_address_warning(
         &self,
         request: &EnrollRequest,
-        registered: Option<&FleetCluster>,
+        registered: Option<&Cluster>,
         issuer: &str,
     ) -> Option<String> {
         // An empty field of the request keeps what is registered.
@@ -249,8 +249,10 @@ impl Enrollment<'_> {
         // A caller who may not list clusters gets the refusal of the enrollment itself.
         let found = self.server.call(self.server.fleet().list(request)).await.unwrap_or_default();
         let is_same =
-            |it: &&FleetCluster| it.cluster_deployment_id == deployment_id && !it.enterprise_server;
-        let Some(other) = found.clusters.iter().find(is_same) else { return Ok(()) };
+            |it: &Cluster| it.cluster_deployment_id == deployment_id && !it.enterprise_server;
+        let Some(other) = Cluster::all(found.clusters).into_iter().find(is_same) else {
+            return Ok(());
+        };
         Err(Failure::new(format!("this cluster is already registered as {}", other.id))
             .cause(format!("both have the deployment ID {deployment_id}"))
             .hint("use that ID")
@@ -282,14 +284,14 @@ impl Enrollment<'_> {
     }
 
     /// None also if the caller may not see the cluster. Muster then protects registered clusters itself.
-    async fn registered(&self) -> Result<Option<FleetCluster>, Failure> {
+    async fn registered(&self) -> Result<Option<Cluster>, Failure> {
         if self.args.enrollment_token_file.is_some() {
             return Ok(None);
         }
         let server = &self.server;
         let request = DescribeRequest { id: self.args.id.clone() };
         match server.call(server.fleet().describe(request)).await {
-            Ok(found) => Ok(found.cluster),
+            Ok(found) => Ok(found.cluster.map(Cluster::from)),
             Err(status)
                 if matches!(
                     status.code(),
@@ -307,7 +309,7 @@ impl Enrollment<'_> {
         &mut self,
         deployment_id: &str,
         stored: Option<&Progress>,
-        registered: Option<&FleetCluster>,
+        registered: Option<&Cluster>,
     ) -> Result<bool, Failure> {
         let id = &self.args.id;
         let folder = self.folder.0.display();
@@ -322,7 +324,7 @@ impl Enrollment<'_> {
             // gives pachd the CA that the first attempt lacked.
             let has_never_registered = !stored.cluster_secret.is_empty()
                 && stored.robot_token.is_empty()
-                && !registered.is_some_and(is_managed);
+                && !registered.is_some_and(|it| it.managed);
             if has_never_registered || self.pachd.accepts_robot(&stored.robot_token).await? {
                 return Ok(false);
             }
@@ -375,7 +377,7 @@ impl Enrollment<'_> {
         &self,
         plan: &mut EnrollPlan,
         issuer: String,
-        registered: Option<&FleetCluster>,
+        registered: Option<&Cluster>,
     ) -> Result<(), Failure> {
         let args = &self.args.login;
         let current = plan.facts.login.clone();

@@ -245,8 +245,7 @@ impl Evaluator<'_> {
             return None;
         }
 
-        let needed =
-            self.scaled(NOT_UP_IN_WINDOW).max(self.interval(cluster).times(NOT_UP_INTERVALS));
+        let needed = self.absence_page_time(cluster);
         let unplanned: Vec<Spell> = spells.iter().filter(|it| !it.is_planned).copied().collect();
         Some(self.time_left(&unplanned, needed))
     }
@@ -281,6 +280,11 @@ impl Evaluator<'_> {
     /// Trouble that has been observed for this long is more than a restart.
     pub(crate) fn confirmation_time(self) -> Duration {
         self.scaled(DOWN_IN_A_ROW)
+    }
+
+    /// How long a cluster must be unheard before that pages, by rule 3.
+    pub(crate) fn absence_page_time(self, cluster: &Cluster) -> Duration {
+        self.scaled(NOT_UP_IN_WINDOW).max(self.interval(cluster).times(NOT_UP_INTERVALS))
     }
 
     pub(super) fn stable_time(self) -> Duration {

@@ -86,9 +86,14 @@ impl Monitor<'_> {
             return false;
         }
 
+        // A region often fails in stages, so a cluster that fell silent shortly before its replicas counts.
+        // One that was silent for longer has paged by itself, if it ever does.
         let is_expected = |cluster: &Cluster| {
+            let silent_before = disconnection.since() - evaluator.last_report(cluster);
+            let was_long_gone = cluster.health.timeline().liveness() == Liveness::Absent
+                && silent_before > evaluator.absence_page_time(cluster);
             cluster.has_sent_heartbeat()
-                && cluster.health.timeline().liveness() != Liveness::Absent
+                && !was_long_gone
                 && evaluator.silenced_by(cluster, now).is_none()
         };
         let mut clusters = self.fleet.iter().map(|(_, cluster)| cluster);

@@ -403,6 +403,24 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
 }
 
 #[test]
+fn a_region_that_fails_in_stages_pages_unless_its_clusters_were_long_gone() {
+    let pages = |disconnected_at: u64| {
+        let script = format!(
+            "1 evaluate members=eu/a+,us/b+,ap/c+ as=internal
+             1 add far x secret=s
+             2 heartbeat far/s every=60 region=us
+             {disconnected_at} evaluate members=eu/a+,us/b+!,ap/c+ as=internal"
+        );
+        let replica = monitored(&script, disconnected_at + 5);
+        let open =
+            replica.state.incidents().find_open(muster_log::IncidentKind::RegionDisconnected, "us");
+        open.unwrap().severity() == muster_log::Severity::Critical
+    };
+    assert!(pages(4) && pages(7));
+    assert!(!pages(30));
+}
+
+#[test]
 fn the_agent_reports_problems_of_its_cluster() {
     let replica = monitored(
         "1 add a x secret=s

@@ -7,7 +7,7 @@ use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_state::selector::{REGION, TIER};
-use muster_views::fleet::is_own_registration;
+use muster_views::cluster::Cluster;
 use tonic::Status;
 
 use crate::console::field::Field;
@@ -46,8 +46,8 @@ impl KnownClusters {
         }
         let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };
 
-        for cluster in list.into_inner().clusters {
-            if !is_own_registration(&cluster) {
+        for cluster in Cluster::all(list.into_inner().clusters) {
+            if !cluster.is_own_registration() {
                 known.ids.push(cluster.id.clone());
             }
             let attributes = [(REGION.to_owned(), cluster.region), (TIER.to_owned(), cluster.tier)];

@@ -34,6 +34,6 @@ fn badge(severity: &str) -> Badge {
     if severity == "advice" {
         Badge::new(Tone::Info, "Advice")
     } else {
-        Badge::of_severity(severity)
+        Badge::of_severity(&severity.into())
     }
 }

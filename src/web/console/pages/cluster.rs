@@ -2,17 +2,16 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    Availability, ClusterDowntime, DescribeRequest, DescribeResponse, FleetCluster,
-    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome,
-    ProbeResult, ReportRequest,
+    Availability, ClusterDowntime, DescribeRequest, DescribeResponse, HeartbeatRecord,
+    HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome, ProbeResult,
+    ReportRequest,
 };
 use muster_types::component::Component;
 use muster_views::availability::confirmed_downtime;
+use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::notification_text;
-use muster_views::fleet::{
-    NO_PROBES, assigned_labels, further_flags, interval_text, is_own_registration, marked_region,
-    probe_outcome_name, reported_labels,
-};
+use muster_views::fleet::{NO_PROBES, probe_outcome_name};
+use muster_views::incident::IncidentList;
 use muster_views::silences::{is_maintenance, shown_name};
 use tonic::Status;
 
@@ -21,7 +20,7 @@ use super::availability_bar::{
 };
 use super::cluster_condition::{next_card, state_card};
 use super::events::EventList;
-use super::incidents::IncidentList;
+use super::incidents::IncidentRows;
 use super::management::cluster::{ManagementCard, drift};
 use super::section::{Cell, Row, Section, column};
 use super::status_card::{StatusCard, worst_open};
@@ -36,18 +35,19 @@ const INCIDENTS: u32 = 10;
 
 #[derive(Template)]
 #[template(path = "console/cluster.html")]
-struct Cluster<'a> {
+struct ClusterPage<'a> {
     frame: Frame<'a>,
     /// `?id=…`
     query: String,
     /// `?cluster=…`
     filter: String,
-    is_silenced: bool,
+    silence_url: String,
     is_own: bool,
     status_cards: Vec<StatusCard>,
     /// Who is told if the cluster fails.
     notification: String,
     is_unheard: bool,
+    silences: Vec<String>,
     remarks: Vec<String>,
     /// Oldest first, each with its time.
     heartbeats: Vec<(Badge, String)>,
@@ -63,7 +63,7 @@ struct Cluster<'a> {
     downtimes: Option<Section>,
     probes: Section,
     drift: Option<Section>,
-    incidents: IncidentList,
+    incidents: IncidentRows,
     events: EventList,
 }
 
@@ -87,10 +87,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         async { context.fleet().report(report).await },
     );
     let described = described?;
-    let incidents = incidents?.into_inner().incidents;
-    let notification = notification_text(&described);
-    let is_unheard = described.outage_receivers.is_empty();
-    let cluster = present(described.cluster)?;
+    let incidents = IncidentList::from(incidents?.into_inner()).incidents;
+    let cluster = Cluster::from(present(described.cluster.clone())?);
     let report = report.map(tonic::Response::into_inner).unwrap_or_default();
     let history = report.clusters.iter().find(|it| it.id == id).cloned().unwrap_or_default();
     let results = RESULTS.map(|(result, badge)| {
@@ -102,39 +100,45 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     if worst.is_some() {
         availability.tone = availability.tone.max(Tone::Idle);
     }
-    Ok(context.show(&Cluster {
+    Ok(context.show(&ClusterPage {
         frame: context.frame(id, muster("cluster describe").argument(id)),
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
-        is_silenced: !cluster.silences.is_empty(),
-        is_own: is_own_registration(&cluster),
+        silence_url: silence_url(&cluster),
+        is_own: cluster.is_own_registration(),
         status_cards: vec![
             state_card(context, &cluster, worst),
             next_card(&cluster, worst),
             availability,
         ],
-        notification,
-        is_unheard,
-        remarks: remarks(context, &cluster),
+        notification: notification_text(&cluster, &described),
+        is_unheard: described.outage_receivers.is_empty(),
+        silences: cluster.silences.iter().map(|it| silence_remark(context, it)).collect(),
+        remarks: remarks(&cluster),
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
         legend: results.into_iter().filter(|(_, heartbeats)| *heartbeats > 0).collect(),
         last_heartbeat: Time::exact(cluster.last_heartbeat),
         registered: Time::exact(cluster.created_at),
         facts: facts(&cluster),
-        labels: assigned_labels(&cluster),
-        reported_labels: reported_labels(&cluster),
+        labels: cluster.assigned_pairs(),
+        reported_labels: cluster.reported_pairs(),
         management: ManagementCard::of(context, &cluster),
         bar: AvailabilityBar::new(&history, &report),
         bar_legend: LEGEND,
         downtimes: downtimes(&history.downtimes),
         probes: probes(&cluster.probes),
         drift: drift(context, &cluster),
-        incidents: IncidentList::new(context, &incidents),
+        incidents: IncidentRows::new(context, &incidents),
         events: EventList::new(context, &described.events).without_links(),
     }))
 }
 
-pub(super) async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> {
+/// The cluster that the URL names.
+pub(super) async fn requested(context: &RequestContext) -> Result<Cluster, Status> {
+    present(describe(context).await?.cluster).map(Cluster::from)
+}
+
+async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> {
     let request = DescribeRequest { id: context.get("id").to_owned() };
     Ok(context.fleet().describe(request).await?.into_inner())
 }
@@ -220,8 +224,7 @@ fn available(availability: Option<&Availability>) -> StatusCard {
         0 => String::new(),
         seconds => format!(" Unknown for {}.", span(seconds)),
     };
-    let since = Time::exact(availability.since);
-    let since = since.text().split(' ').next().unwrap_or_default();
+    let since = Time::day(availability.since).text().to_owned();
     let (tone, detail) = match availability.downtimes {
         0 => (Tone::Good, format!("No downtime since {since}.{unknown}")),
         _ if down == 0 => (Tone::Late, format!("No confirmed downtime since {since}.{unknown}")),
@@ -235,20 +238,26 @@ fn available(availability: Option<&Availability>) -> StatusCard {
 }
 
 /// What else an operator must know about the state.
-fn remarks(context: &RequestContext, cluster: &FleetCluster) -> Vec<String> {
-    let is_shown_elsewhere = |flag: &&str| match *flag {
-        "in maintenance" | "muted" => !cluster.silences.is_empty(),
-        "no incident" | "probe warning" => true,
-        _ => false,
-    };
-    let silences = cluster.silences.iter().map(|silence| silence_remark(context, silence));
-    silences
-        .chain(further_flags(cluster).filter(|flag| !is_shown_elsewhere(flag)).map(sentence))
+fn remarks(cluster: &Cluster) -> Vec<String> {
+    let is_shown_elsewhere = |flag: &Flag| matches!(flag, Flag::NoIncident | Flag::ProbeWarning);
+    cluster
+        .further_flags()
+        .filter(|it| !is_shown_elsewhere(it))
+        .map(|it| sentence(it.text()))
         .collect()
 }
 
+/// Both addresses show the same form. Work on a cluster that is up is planned, but an outage is not.
+fn silence_url(cluster: &Cluster) -> String {
+    if cluster.has_outage() {
+        url("/console/cluster/mute", &[("id", &cluster.id)])
+    } else {
+        url("/console/maintenance/start", &[("cluster", &cluster.id)])
+    }
+}
+
 fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> String {
-    let state = if is_maintenance(silence) { "silenced for maintenance" } else { "silenced" };
+    let counts = if is_maintenance(silence) { ", and counts as maintenance" } else { "" };
     let author =
         if silence.author.is_empty() { String::new() } else { format!(" by {}", silence.author) };
     let end = match silence.end {
@@ -256,17 +265,17 @@ fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> Stri
         end => format!("ends {}", context.relative(end).text()),
     };
     format!(
-        "The cluster is {state}, so its problems open no incident. The silence {}{author} {end}. {}",
+        "The cluster is silenced, so its problems open no incident. The silence {}{author} {end}{counts}. {}",
         shown_name(silence),
         sentence(&silence.reason)
     )
 }
 
-fn facts(cluster: &FleetCluster) -> Vec<(&'static str, String)> {
+fn facts(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let auth =
         cluster.last_heartbeat.map_or("", |_| if cluster.auth_enabled { "On" } else { "Off" });
-    let interval = wording::plain(&interval_text(cluster), "");
-    let region = marked_region(cluster);
+    let interval = wording::plain(&cluster.interval_text().unwrap_or_default(), "");
+    let region = cluster.marked_region();
     let facts = [
         ("Region", region.as_str()),
         ("Tier", &cluster.tier),

@@ -7,19 +7,19 @@ use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{ClusterFilter, FleetCluster, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use muster_state::rpcs;
-use muster_views::fleet::{REPORTED, assigned_labels, is_own_registration, reported_labels};
-use muster_views::label;
+use muster_views::cluster::Cluster;
+use muster_views::label::{self, REPORTED};
 use tonic::Status;
 
-use super::cluster::describe;
+use super::cluster::requested;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::KnownClusters;
-use crate::console::problem::{present, simultaneous_change};
+use crate::console::problem::simultaneous_change;
 use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
 
@@ -27,7 +27,7 @@ const EDIT_EFFECT: &str = "Access policies, silences and receivers select cluste
      alerts would change, you see a preview first.";
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
-    let cluster = present(describe(context).await?.cluster)?;
+    let cluster = requested(context).await?;
     let form = edit_form(context, &cluster, &KnownClusters::fetch(context).await);
 
     let request = edited(context, &cluster);
@@ -40,12 +40,12 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
 
 fn edit_form<'a>(
     context: &'a RequestContext,
-    cluster: &FleetCluster,
+    cluster: &Cluster,
     known: &KnownClusters,
 ) -> Form<'a> {
     let id = &cluster.id;
-    let assigned = assigned_labels(cluster);
-    let mut reported = reported_labels(cluster);
+    let assigned = cluster.assigned_pairs();
+    let mut reported = cluster.reported_pairs();
     let region = if cluster.region_reported { "" } else { &cluster.region };
     if cluster.region_reported {
         reported.push(format!("region={}", cluster.region));
@@ -79,10 +79,7 @@ fn edit_form<'a>(
 
 /// What the user has not changed stays as it is now: another user may have set it. Fails if both have
 /// changed the same attribute.
-fn edited(
-    context: &RequestContext,
-    cluster: &FleetCluster,
-) -> Result<SetAttributesRequest, Status> {
+fn edited(context: &RequestContext, cluster: &Cluster) -> Result<SetAttributesRequest, Status> {
     let changed = |name: &str| {
         let shown = context.get(&format!("shown-{name}"));
         let entered = context.get(name).trim();
@@ -95,7 +92,7 @@ fn edited(
         shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
     labels.retain(|key, value| shown.get(key) != Some(&*value));
 
-    let stored = parse_labels(&assigned_labels(cluster).join(","))?;
+    let stored = parse_labels(&cluster.assigned_pairs().join(","))?;
     let region = if cluster.region_reported { "" } else { &cluster.region };
     let is_contested = |(name, value): (&str, &str)| {
         changed(name).is_some()
@@ -120,7 +117,7 @@ fn edited(
 }
 
 pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
-    let id = present(describe(context).await?.cluster)?.id;
+    let id = requested(context).await?.id;
     let command = muster("cluster update --unmute").argument(&id);
     let form = Form::new(context, &format!("End the silence of {id}"), command, &cluster_url(&id))
         .effect("Problems of the cluster open incidents again, including any current problem.");
@@ -136,8 +133,8 @@ pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
 }
 
 pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
-    let cluster = present(describe(context).await?.cluster)?;
-    if is_own_registration(&cluster) {
+    let cluster = requested(context).await?;
+    if cluster.is_own_registration() {
         return Err(Status::failed_precondition(
             "this is the registration of Muster itself, without which it refuses its users",
         ));

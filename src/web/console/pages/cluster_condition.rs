@@ -1,7 +1,9 @@
 //! The condition of a cluster in the console's style, and the cards that show it.
 
-use muster_proto::v1::{ClusterState, FleetCluster, FleetIncident};
-use muster_views::condition::{Condition, describe, incident_step};
+use muster_proto::v1::ClusterState;
+use muster_views::cluster::Cluster;
+use muster_views::condition::{Condition, describe};
+use muster_views::incident::Incident;
 
 use super::status_card::StatusCard;
 use crate::console::manual::runbook_url;
@@ -9,7 +11,7 @@ use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, sentence};
 use crate::console::wording;
 
-pub(super) fn condition(context: &RequestContext, cluster: &FleetCluster) -> Condition {
+pub(super) fn condition(context: &RequestContext, cluster: &Cluster) -> Condition {
     describe(cluster, context.server.now().to_proto())
 }
 
@@ -27,8 +29,8 @@ pub(super) fn start_text(condition: &Condition) -> String {
 /// `worst` is the cluster's most severe open incident.
 pub(super) fn state_card(
     context: &RequestContext,
-    cluster: &FleetCluster,
-    worst: Option<&FleetIncident>,
+    cluster: &Cluster,
+    worst: Option<&Incident>,
 ) -> StatusCard {
     let condition = condition(context, cluster);
     let mut card = StatusCard {
@@ -56,10 +58,9 @@ pub(super) fn state_card(
     card
 }
 
-pub(super) fn next_card(cluster: &FleetCluster, worst: Option<&FleetIncident>) -> StatusCard {
+pub(super) fn next_card(cluster: &Cluster, worst: Option<&Incident>) -> StatusCard {
     let of_outage = describe(cluster, None).next_step.map(|it| (it.advice, it.runbook.title()));
-    let of_incident =
-        worst.and_then(|it| incident_step(it, Some(cluster))).map(|it| (it.advice, it.runbook));
+    let of_incident = worst.and_then(|it| it.step(Some(cluster))).map(|it| (it.advice, it.runbook));
     if let Some((advice, runbook)) = of_outage.or(of_incident) {
         return StatusCard {
             subject: "What to do",
@@ -70,7 +71,7 @@ pub(super) fn next_card(cluster: &FleetCluster, worst: Option<&FleetIncident>) -
         };
     }
 
-    let detail = if cluster.next_state() == ClusterState::Late {
+    let detail = if cluster.next_state == ClusterState::Late {
         format!(
             "The next heartbeat is expected before {}.",
             Time::exact(cluster.next_state_at).text()

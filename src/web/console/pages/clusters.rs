@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use askama::Template;
 use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
-    ClusterFilter, FleetCluster, ListOrder, ListRequest, ListResponse, Liveness, LivenessCount,
-    ReportRequest, SummaryRequest,
+    ClusterFilter, ListOrder, ListRequest, ListResponse, Liveness, LivenessCount, ReportRequest,
+    SummaryRequest,
 };
+use muster_views::cluster::{Cluster, Flag};
+use muster_views::cluster_csv;
 use muster_views::condition::{LIVENESSES, count_where};
-use muster_views::fleet::{
-    STATES, csv_header, csv_rows, further_flags, is_own_registration, liveness_name, state_name,
-    subtract_own_registration,
-};
+use muster_views::fleet::{STATES, liveness_name, state_name, subtract_own_registration};
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
@@ -49,16 +48,12 @@ struct Clusters<'a> {
 }
 
 struct Row {
-    id: String,
+    cluster: Cluster,
     url: String,
     state: Badge,
+    /// Empty for a cluster without an outage.
     reason: String,
-    flags: Vec<String>,
-    region: String,
-    tier: String,
-    version: String,
-    labels: Vec<String>,
-    is_managed: bool,
+    flags: Vec<Flag>,
     last_heartbeat: Time,
     availability: AvailabilityBar,
 }
@@ -78,17 +73,19 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         Err(status) => return Err(status),
     };
     subtract_own_registration(list.own_registration.as_ref(), &mut list.total, &mut list.counts);
-    list.clusters.retain(|cluster| !is_own_registration(cluster));
+    let mut clusters = Cluster::all(list.clusters);
+    clusters.retain(|cluster| !cluster.is_own_registration());
 
-    let mut bars = availability_bars(context, &list.clusters).await?;
-    let row = |cluster: &FleetCluster| {
-        Row::new(context, cluster, bars.remove(&cluster.id).unwrap_or_default())
+    let mut bars = availability_bars(context, &clusters).await?;
+    let row = |cluster: Cluster| {
+        let availability = bars.remove(&cluster.id).unwrap_or_default();
+        Row::new(context, cluster, availability)
     };
 
     let summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     let tabs = tabs(context, &filter, &summary.liveness_counts);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
-    let shown = count_of(&list.clusters, "cluster");
+    let shown = count_of(&clusters, "cluster");
     let page_url = |token: &str| context.url_with(PATH, &[("after", token)]);
     Ok(context.show(&Clusters {
         frame: context.frame("Clusters", with_filter(muster("cluster list"), context)),
@@ -101,7 +98,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         tabs,
         regions: choices(list.counts.iter().map(|part| part.region.clone()), context.get("region")),
         tiers: choices(list.counts.iter().map(|part| part.tier.clone()), context.get("tier")),
-        rows: list.clusters.iter().map(row).collect(),
+        rows: clusters.into_iter().map(row).collect(),
         is_fleet_empty: list.total == 0 && error.is_empty(),
         first_steps: FirstSteps::of(context),
         is_filtered: filter != ClusterFilter::default(),
@@ -116,7 +113,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
 async fn availability_bars(
     context: &RequestContext,
-    clusters: &[FleetCluster],
+    clusters: &[Cluster],
 ) -> Result<BTreeMap<String, AvailabilityBar>, Status> {
     // A filter without IDs would select all clusters.
     if clusters.is_empty() {
@@ -150,9 +147,9 @@ pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
             } else {
                 Some(ListRequest { page_token, ..request })
             };
-            Ok(Some((csv_rows(&list.clusters), (fleet, next))))
+            Ok(Some((cluster_csv::rows(&Cluster::all(list.clusters)), (fleet, next))))
         });
-    download::csv("clusters.csv", csv_header(), pages.fuse().boxed_local()).await
+    download::csv("clusters.csv", cluster_csv::header(), pages.fuse().boxed_local()).await
 }
 
 fn request(filter: ClusterFilter) -> ListRequest {
@@ -216,32 +213,20 @@ fn tabs(context: &RequestContext, filter: &ClusterFilter, counts: &[LivenessCoun
 }
 
 impl Row {
-    fn new(context: &RequestContext, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
-        let condition = condition(context, cluster);
-        let has_problem = cluster.liveness() != Liveness::Up || cluster.recovered;
+    fn new(context: &RequestContext, cluster: Cluster, availability: AvailabilityBar) -> Row {
         // The badge names the state and the component, and the cluster's page has the whole error.
-        let line = condition.line();
-        let down = format!("down: {} ", cluster.component);
-        let reason = line.trim_start_matches(&down).trim_start_matches("unknown: ").to_owned();
-        let is_news = |flag: &&str| {
-            !has_problem || !["muted", "in maintenance", "no incident"].contains(flag)
-        };
+        let reason = condition(context, &cluster).detail;
+        let silenced = cluster.silence_end().map(|_| Flag::Silenced);
+        let flags =
+            cluster.further_flags().filter(|it| *it != Flag::NoIncident || !cluster.has_outage());
         Row {
-            id: cluster.id.clone(),
             url: cluster_url(&cluster.id),
-            state: Badge::of_cluster(cluster),
-            reason: if has_problem { reason } else { String::new() },
-            flags: further_flags(cluster)
-                .filter(is_news)
-                .map(|flag| flag.replace("muted", "silenced"))
-                .collect(),
-            region: or_dash(&cluster.region),
-            tier: or_dash(&cluster.tier),
-            labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
-            is_managed: cluster.management.as_ref().is_some_and(|it| it.managed),
-            version: or_dash(&cluster.version),
+            state: Badge::of_cluster(&cluster),
+            reason,
+            flags: silenced.into_iter().chain(flags).collect(),
             last_heartbeat: context.relative(cluster.last_heartbeat),
             availability,
+            cluster,
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use muster_proto::v1::{ClusterUrgency, FleetCluster, Liveness, LivenessCount};
+use muster_proto::v1::{ClusterUrgency, Liveness, LivenessCount};
 use muster_state::fleet::tiers::PRODUCTION;
+use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::LIVENESSES;
 
 use super::cluster_condition::{condition, heading};
@@ -65,7 +66,7 @@ impl FleetMap {
     pub(super) fn new(
         context: &RequestContext,
         counts: &[LivenessCount],
-        clusters: &[FleetCluster],
+        clusters: &[Cluster],
     ) -> FleetMap {
         let total: u64 = counts.iter().map(|part| part.clusters).sum();
         let has_short_ids = clusters.iter().all(|cluster| cluster.id.len() <= SQUARE_ID_BYTES_MAX);
@@ -148,7 +149,7 @@ impl Region {
 }
 
 impl Tile {
-    fn new(context: &RequestContext, cluster: &FleetCluster, display: Display) -> Tile {
+    fn new(context: &RequestContext, cluster: &Cluster, display: Display) -> Tile {
         let state = badge_with_incidents(cluster);
         let mut parts = Vec::new();
         if display == Display::Tiles {
@@ -165,9 +166,9 @@ impl Tile {
 }
 
 /// The liveness, unless the cluster has a worse incident.
-fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
+fn badge_with_incidents(cluster: &Cluster) -> Badge {
     let state = Badge::of_cluster(cluster);
-    let tone = match cluster.urgency() {
+    let tone = match cluster.urgency {
         ClusterUrgency::Critical => Tone::Bad,
         ClusterUrgency::Warning => Tone::Warn,
         ClusterUrgency::Unspecified | ClusterUrgency::Muted | ClusterUrgency::Normal => {
@@ -177,18 +178,16 @@ fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
     if tone <= state.tone || cluster.recovered {
         return state;
     }
-    if cluster.liveness() != Liveness::Up {
+    if cluster.liveness != Liveness::Up {
         return Badge { tone, ..state };
     }
 
-    let is_unprotected =
-        cluster.management.as_ref().is_some_and(muster_views::management::is_unprotected);
-    let problems = [
-        (is_unprotected, "Unprotected"),
-        (cluster.secret_rejected, "Wrong secret"),
-        (cluster.restarting, "Restarting"),
-        (cluster.flapping, "Flapping"),
-    ];
-    let problem = problems.into_iter().find(|(is_present, _)| *is_present);
-    Badge::new(tone, problem.map_or(state.text, |(_, text)| text))
+    let problem = cluster.flags().find_map(|flag| match flag {
+        Flag::Unprotected => Some("Unprotected"),
+        Flag::WrongSecret => Some("Wrong secret"),
+        Flag::Restarting => Some("Restarting"),
+        Flag::Flapping => Some("Flapping"),
+        _ => None,
+    });
+    Badge::new(tone, problem.unwrap_or(state.text))
 }

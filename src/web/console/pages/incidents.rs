@@ -2,12 +2,12 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
-    IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
+    AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse,
+    IncidentDelivery, ListIncidentsRequest,
 };
 use muster_state::rpcs;
-use muster_views::condition::{incident_step, incident_title, is_outage_alert};
-use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
+use muster_views::cluster::Cluster;
+use muster_views::incident::{Incident, IncidentList, Phase, Severity, Topic};
 use tonic::Status;
 
 use super::cluster_condition::{condition, heading, start_text};
@@ -30,7 +30,7 @@ const DESCRIBED_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "console/incident_list.html")]
-pub(super) struct IncidentList {
+pub(super) struct IncidentRows {
     rows: Vec<Row>,
 }
 
@@ -47,11 +47,11 @@ struct Row {
     acknowledge_url: Option<String>,
 }
 
-impl IncidentList {
-    pub(super) fn new(context: &RequestContext, incidents: &[FleetIncident]) -> IncidentList {
+impl IncidentRows {
+    pub(super) fn new(context: &RequestContext, incidents: &[Incident]) -> IncidentRows {
         let may_acknowledge = context.may(rpcs::INCIDENT_ACKNOWLEDGE);
         let rows = incidents.iter().map(|incident| Row::new(context, incident, may_acknowledge));
-        IncidentList { rows: rows.collect() }
+        IncidentRows { rows: rows.collect() }
     }
 
     /// The form for all incidents that wait for an acknowledgement. None unless several wait.
@@ -73,21 +73,20 @@ impl IncidentList {
 }
 
 impl Row {
-    fn new(context: &RequestContext, incident: &FleetIncident, may_acknowledge: bool) -> Row {
+    fn new(context: &RequestContext, incident: &Incident, may_acknowledge: bool) -> Row {
         let acknowledged = acknowledgement(incident);
         let message = wording::message(&incident.message, &incident.subject);
-        let is_waiting =
-            incident.id != 0 && incident.resolved_at.is_none() && acknowledged.is_none();
+        let is_waiting = incident.id != 0 && incident.phase == Phase::Open;
         let id = incident.id.to_string();
         let form = url("/console/incidents/acknowledge", &[("id", &id), ("next", context.url())]);
         Row {
             id: incident.id,
-            badge: match incident.resolved_at {
-                None if incident.works_again => Badge::new(Tone::Idle, "Ending"),
-                None => Badge::of_severity(&incident.severity),
-                Some(_) => Badge::new(Tone::Idle, "Ended"),
+            badge: match incident.phase {
+                Phase::Resolved => Badge::new(Tone::Idle, "Ended"),
+                _ if incident.works_again => Badge::new(Tone::Idle, "Ending"),
+                Phase::Open | Phase::Acknowledged => Badge::of_severity(&incident.severity),
             },
-            title: incident_title(incident),
+            title: incident.heading(),
             detail: detail(incident, &message),
             message,
             acknowledged: acknowledged.unwrap_or_default(),
@@ -97,15 +96,14 @@ impl Row {
     }
 }
 
-fn acknowledgement(incident: &FleetIncident) -> Option<String> {
-    incident.acknowledgement.as_ref().map(|given| {
-        let by = if given.principal.is_empty() { "" } else { " by " };
-        let colon = if given.note.is_empty() { "" } else { ": " };
-        format!("Acknowledged{by}{}{colon}{}", given.principal, given.note)
-    })
+fn acknowledgement(incident: &Incident) -> Option<String> {
+    let given = incident.acknowledgement.as_ref()?;
+    let by = given.principal.as_ref().map(|name| format!(" by {name}")).unwrap_or_default();
+    let colon = if given.note.is_empty() { "" } else { ": " };
+    Some(format!("Acknowledged{by}{colon}{}", given.note))
 }
 
-fn detail(incident: &FleetIncident, message: &str) -> String {
+fn detail(incident: &Incident, message: &str) -> String {
     let repetition = format!("Cluster {} is {}", incident.subject, incident.problem);
     let rest = message.strip_prefix(&repetition).unwrap_or(message);
     let rest = rest.trim_start_matches([':', ';', ' ']).trim_end_matches('.');
@@ -113,13 +111,12 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ")
 }
 
-/// None if the incident is resolved.
-pub(super) fn next_step(incident: &FleetIncident) -> Option<String> {
-    incident.resolved_at.is_none().then(|| incident.next_step.clone())
-}
-
-pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
-    list.counts.iter().filter(|part| part.severity == "critical").map(|part| part.incidents).sum()
+pub(super) fn critical(list: &IncidentList) -> u64 {
+    list.counts
+        .iter()
+        .filter(|part| Severity::from(part.severity.as_str()) == Severity::Critical)
+        .map(|part| part.incidents)
+        .sum()
 }
 
 #[derive(Template)]
@@ -127,7 +124,7 @@ pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
 struct Incidents<'a> {
     frame: Frame<'a>,
     tabs: Vec<Tab>,
-    list: IncidentList,
+    list: IncidentRows,
     summary: String,
     is_filtered: bool,
     /// The form that acknowledges all incidents of this page, if several wait.
@@ -150,7 +147,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     };
     let response = context.incident().list(request).await?.into_inner();
 
-    let list = IncidentList::new(context, &response.incidents);
+    let incidents: Vec<_> = response.incidents.into_iter().map(Incident::from).collect();
+    let list = IncidentRows::new(context, &incidents);
     let acknowledge_url = list.acknowledge_all_url(context);
     let command = muster(if all.is_empty() { "incident list" } else { "incident list --all" });
     let shown = count_of(&list.rows, "incident");
@@ -187,7 +185,7 @@ fn tabs(context: &RequestContext) -> Vec<Tab> {
 
 #[derive(Template)]
 #[template(path = "console/incident.html")]
-struct Incident<'a> {
+struct IncidentPage<'a> {
     frame: Frame<'a>,
     row: Row,
     headline: String,
@@ -208,13 +206,12 @@ struct Incident<'a> {
 pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let id = context.request.match_info().query("id");
     let response = find(context, id).await?;
-    let incident = present(response.incident)?;
+    let incident = Incident::from(present(response.incident)?);
 
     let text =
-        if is_about_cluster(&incident) { "Open the cluster" } else { "Show what is affected" };
-    let can_silence = is_about_cluster(&incident)
-        && incident.resolved_at.is_none()
-        && context.may(rpcs::FLEET_SET_SILENCE);
+        if incident.is_about_cluster() { "Open the cluster" } else { "Show what is affected" };
+    let can_silence =
+        incident.is_about_cluster() && incident.is_open() && context.may(rpcs::FLEET_SET_SILENCE);
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
     let mut timeline: Vec<_> = events
         .map(|event| {
@@ -225,27 +222,27 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     timeline.dedup_by(|(later, _), (earlier, _)| later == earlier);
 
     let row = Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE));
-    let cluster = response.cluster.as_ref();
+    let cluster = response.cluster.map(Cluster::from);
+    let cluster = cluster.as_ref();
     let mut headline = "Current state".to_owned();
     let mut details = Vec::new();
     if let Some(condition) = cluster.map(|it| condition(context, it)) {
         headline = heading(&condition.line());
         details.extend([condition.cause.clone(), start_text(&condition)]);
     }
-    if cluster.is_none() || !is_outage_alert(&incident.alert) {
+    if cluster.is_none() || incident.topic != Topic::Outage {
         details.push(row.message.clone());
     }
     details.retain(|detail| !timeline.iter().any(|(text, _)| text.contains(detail)));
 
-    Ok(context.show(&Incident {
-        frame: context.frame(&incident_title(&incident), muster("incident describe").argument(id)),
+    Ok(context.show(&IncidentPage {
+        frame: context.frame(&incident.heading(), muster("incident describe").argument(id)),
         row,
         headline,
         details: details.iter().map(|it| sentence(it.trim_end_matches('.'))).collect(),
-        next_step: incident_step(&incident, cluster)
-            .map(|it| (it.advice.to_owned(), runbook_url(it.runbook))),
+        next_step: incident.step(cluster).map(|it| (it.advice.to_owned(), runbook_url(it.runbook))),
         is_silenced: cluster.is_some_and(|it| !it.silences.is_empty())
-            && !is_outage_alert(&incident.alert),
+            && incident.topic != Topic::Outage,
         silence_url: can_silence
             .then(|| url("/console/cluster/mute", &[("id", &incident.subject)])),
         subject: Link { text, url: incident.page.clone() },
@@ -255,16 +252,16 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     }))
 }
 
-fn facts(incident: &FleetIncident) -> Vec<(&'static str, String)> {
+fn facts(incident: &Incident) -> Vec<(&'static str, String)> {
     let time = |time| Time::exact(time).text().to_owned();
     // The badge of an open incident has its severity.
-    let severity = incident.resolved_at.map(|_| incident.severity.clone());
+    let severity = incident.resolved_at.map(|_| incident.severity.to_string());
     let mut facts = vec![
         ("Incident", incident.id.to_string()),
         ("Severity", severity.unwrap_or_default()),
         ("Opened", time(incident.opened_at)),
         ("Resolved", time(incident.resolved_at)),
-        ("Region", marked_region_of_incident(incident)),
+        ("Region", incident.marked_region()),
         ("Tier", incident.tier.clone()),
         ("Address", incident.address.clone()),
     ];
@@ -297,14 +294,14 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
 
     let mut earlier = Vec::new();
     for (position, id) in ids.iter().take(page_size()).enumerate() {
-        let incident = present(find(context, id).await?.incident)?;
+        let incident = Incident::from(present(find(context, id).await?.incident)?);
         if position < DESCRIBED_MAX {
             form = form.effect(wording::message(&incident.message, &incident.subject));
         }
         if let Some(text) = acknowledgement(&incident) {
             earlier.push(format!(
                 "{} · {text}. A new note replaces that acknowledgement",
-                incident.title
+                incident.heading()
             ));
         }
     }

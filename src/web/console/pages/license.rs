@@ -11,6 +11,7 @@ use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest, GetActivationCodeRequest};
 use muster_proto::v1::ReportRequest;
 use muster_state::rpcs;
+use muster_views::license::{License, LicenseState};
 use tonic::Status;
 
 use super::status_card::StatusCard;
@@ -26,7 +27,7 @@ use crate::console::{Outcome, problem};
 
 #[derive(Template)]
 #[template(path = "console/license.html")]
-struct License<'a> {
+struct LicensePage<'a> {
     frame: Frame<'a>,
     status_card: StatusCard,
     is_stored: bool,
@@ -35,18 +36,19 @@ struct License<'a> {
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
-    let license = present(context.fleet().report(request).await?.into_inner().license)?;
+    let license =
+        License::from(present(context.fleet().report(request).await?.into_inner().license)?);
     let command = if context.may(rpcs::LICENSE_GET_ACTIVATION_CODE) {
         "license get-state"
     } else {
         "cluster report"
     };
-    Ok(context.show(&License {
+    Ok(context.show(&LicensePage {
         frame: context.frame("License", muster(command)),
         status_card: StatusCard::of_license(context, &license),
-        is_stored: license.state != "NONE",
+        is_stored: license.state != LicenseState::None,
         facts: vec![
-            ("State", license.state.to_lowercase()),
+            ("State", license.state.name().to_lowercase()),
             ("End", or_dash(Time::exact(license.expires).text())),
             ("Clusters", number(license.clusters)),
             ("Limit of clusters", license.max_clusters.map_or_else(|| "None".to_owned(), number)),

@@ -2,19 +2,23 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest, ListIncidentsRequest,
-    ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
+    EventsRequest, GroupStatusRequest, ListIncidentsRequest, ListOrder, ListRequest, ReportRequest,
+    SummaryRequest, SummaryResponse,
 };
 use muster_state::rpcs;
-use muster_views::fleet::{is_own_registration, subtract_own_registration};
-use muster_views::silences::{is_maintenance, shown_name};
+use muster_views::cluster::Cluster;
+use muster_views::fleet::silenced_clusters;
+use muster_views::fleet::subtract_own_registration;
+use muster_views::incident::{IncidentList, Topic};
+use muster_views::license::License;
+use muster_views::silences::shown_name;
 use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
 
 use super::events::{self, EventList};
 use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
-use super::incidents::{IncidentList, critical};
+use super::incidents::{IncidentRows, critical};
 use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -34,14 +38,14 @@ struct Overview<'a> {
     is_unheard: bool,
     pending_upgrade: Option<String>,
     status_cards: Vec<StatusCard>,
-    incidents: IncidentList,
+    incidents: IncidentRows,
     open_incidents: String,
     map: Option<FleetMap>,
     first_steps: FirstSteps,
     events: EventList,
-    in_maintenance: String,
+    silenced: String,
     /// Name and end of the running ones.
-    windows: Vec<(String, Time)>,
+    windows: Vec<(String, Option<Time>)>,
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
@@ -49,6 +53,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         return Ok(redirect(super::own_clusters::PATH));
     }
     let mut summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let silenced = silenced_clusters(&summary);
     subtract_own_registration(
         summary.own_registration.as_ref(),
         &mut summary.total,
@@ -56,10 +61,9 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     );
 
     let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
-    let one_of_each = context.incident().list(one_of_each).await?.into_inner().incidents;
-    let with_incidents = |status_card: StatusCard| {
-        let subject = status_card.subject;
-        status_card.with_worst(one_of_each.iter().filter(|incident| card_of(incident) == subject))
+    let one_of_each = IncidentList::from(context.incident().list(one_of_each).await?.into_inner());
+    let about = |topics: &'static [Topic]| {
+        one_of_each.incidents.iter().filter(|it| topics.contains(&it.topic))
     };
 
     let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
@@ -76,24 +80,32 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         all_clusters(context, &summary),
         events::newest(context, EventsRequest { last: EVENTS, ..Default::default() }),
     );
-    let incidents = incidents?.into_inner();
+    let incidents = IncidentList::from(incidents?.into_inner());
     let clusters = clusters?;
     let group = group.map(Response::into_inner);
     let pending_upgrade = group.as_ref().and_then(PendingUpgrade::of).map(|it| it.text());
     let health = group.and_then(|group| group.health);
     // There is no report while the group is upgraded.
     let license = report.ok().map(Response::into_inner).and_then(|report| report.license);
-    let status_cards =
-        [StatusCard::of_group(context, health.as_ref()), StatusCard::of_fleet(&summary)];
-    let license = license.map(|license| StatusCard::of_license(context, &license));
-    let silences = if summary.in_maintenance > 0 {
-        super::silences::list(context, "").await?
-    } else {
-        Vec::new()
-    };
-    let running = silences.iter().filter(|it| !it.waiting && is_maintenance(it));
-    let windows =
-        running.take(WINDOWS).map(|it| (shown_name(it).to_owned(), context.relative(it.end)));
+    let mut status_cards = vec![
+        StatusCard::of_group(context, health.as_ref()).with_worst(about(&[Topic::Server])),
+        StatusCard::of_fleet(&summary).with_worst(about(&[
+            Topic::Outage,
+            Topic::Cluster,
+            Topic::Disruption,
+        ])),
+    ];
+    if let Some(license) = license.map(License::from) {
+        status_cards
+            .push(StatusCard::of_license(context, &license).with_worst(about(&[Topic::License])));
+    }
+
+    let silences =
+        if silenced > 0 { super::silences::list(context, "").await? } else { Vec::new() };
+    let running = silences.iter().filter(|it| !it.waiting);
+    let windows = running
+        .take(WINDOWS)
+        .map(|it| (shown_name(it).to_owned(), it.end.map(|_| context.relative(it.end))));
     Ok(context.show(&Overview {
         frame: Frame {
             critical: critical(&incidents),
@@ -101,14 +113,14 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         },
         pending_upgrade,
         is_unheard: summary.receivers == 0 && !incidents.incidents.is_empty(),
-        status_cards: status_cards.into_iter().chain(license).map(with_incidents).collect(),
+        status_cards,
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
-        incidents: IncidentList::new(context, &incidents.incidents),
+        incidents: IncidentRows::new(context, &incidents.incidents),
         map: (summary.total > 0)
             .then(|| FleetMap::new(context, &summary.liveness_counts, &clusters)),
         first_steps: FirstSteps::of(context),
         events: EventList::new(context, &events?),
-        in_maintenance: count(summary.in_maintenance, "cluster"),
+        silenced: count(silenced, "cluster"),
         windows: windows.collect(),
     }))
 }
@@ -117,7 +129,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 async fn all_clusters(
     context: &RequestContext,
     summary: &SummaryResponse,
-) -> Result<Vec<FleetCluster>, Status> {
+) -> Result<Vec<Cluster>, Status> {
     if summary.total > u64::from(SQUARES_MAX) {
         return Ok(Vec::new());
     }
@@ -128,19 +140,7 @@ async fn all_clusters(
         critical_first: true,
         ..ListRequest::default()
     };
-    let mut clusters = context.fleet().list(request).await?.into_inner().clusters;
-    clusters.retain(|cluster| !is_own_registration(cluster));
+    let mut clusters = Cluster::all(context.fleet().list(request).await?.into_inner().clusters);
+    clusters.retain(|cluster| !cluster.is_own_registration());
     Ok(clusters)
-}
-
-/// The subject of the card that an incident belongs to.
-fn card_of(incident: &FleetIncident) -> &'static str {
-    let alert = incident.alert.trim_start_matches("Muster");
-    if alert.starts_with("Cluster") || alert.ends_with("Disrupted") {
-        "Fleet"
-    } else if alert.starts_with("License") || ["QuotaNear", "Unregistered"].contains(&alert) {
-        "License"
-    } else {
-        "Server"
-    }
 }

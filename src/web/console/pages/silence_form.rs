@@ -52,10 +52,10 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
     let cluster = only_cluster(context);
     let selector = context.get("selector").trim();
 
-    // The button beside a cluster or an incident is for trouble, which is no planned work. Two
-    // operators may press it at the same time, so the name is random.
+    // The button beside an outage or an incident is for trouble, which is no planned work. Two
+    // operators may press a button at the same time, so the proposed name is random.
     let is_for_trouble = !context.get("id").is_empty();
-    let name = if is_for_trouble { generated_name() } else { String::new() };
+    let name = if cluster.is_empty() { String::new() } else { generated_name() };
     let length = if is_for_trouble { "--for 2h --maintenance=false" } else { "--for 1h" };
     let command = muster(&format!("silence create {length}")).argument("NAME");
     let name_field = Field::new("name", "Name", &name).required();
@@ -142,7 +142,8 @@ pub(super) fn purpose_fields(shown: &MaintenanceWindow) -> [Field; 2] {
     let options = [("yes", "Counts as maintenance"), ("no", "Lowers the availability")];
     [
         Field::new("maintenance", "Downtime", if is_maintenance(shown) { "yes" } else { "no" })
-            .options(&options),
+            .options(&options)
+            .hint("The users of a cluster see a maintenance on their page."),
         Field::new("reason", "Reason", &shown.reason).hint("For other operators; optional."),
     ]
 }

@@ -3,7 +3,7 @@
 use askama::Template;
 use muster_proto::v1::{ListSilencesRequest, MaintenanceWindow, SummaryRequest};
 use muster_state::rpcs;
-use muster_views::fleet::maintenance_text;
+use muster_views::fleet::silenced_text;
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use tonic::Status;
@@ -60,7 +60,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     Ok(context.show(&Silences {
         frame: context.frame("Silences", muster("silence list")),
         rows: silences.iter().take(ROWS_MAX).map(|it| Row::new(context, it)).collect(),
-        summary: maintenance_text(&summary) + &cut,
+        summary: silenced_text(&summary) + &cut,
     }))
 }
 

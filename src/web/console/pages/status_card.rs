@@ -2,18 +2,17 @@
 
 use askama::Template;
 use muster_base::calendar::DAY_SECONDS;
-use muster_proto::v1::{
-    FleetIncident, GroupHealth, HealthLevel, LicenseUse, Liveness, LivenessCount, SummaryResponse,
-};
+use muster_proto::v1::{GroupHealth, HealthLevel, Liveness, LivenessCount, SummaryResponse};
 use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
-use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
+use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::liveness_name;
 use muster_views::group_health::findings::{
     including_outside_failures, is_cut_off, is_single_point_of_failure, quorum_text,
 };
+use muster_views::incident::{Incident, Topic};
+use muster_views::license::{License, LicenseState};
 
-use super::incidents::next_step;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::wording;
@@ -35,20 +34,20 @@ impl StatusCard {
     /// Shows the worst of the open incidents if the card would look better than that one.
     pub(super) fn with_worst<'a>(
         mut self,
-        incidents: impl Iterator<Item = &'a FleetIncident>,
+        incidents: impl Iterator<Item = &'a Incident>,
     ) -> StatusCard {
         let Some(incident) = worst_open(incidents) else { return self };
         let tone = Badge::of_severity(&incident.severity).tone;
         if tone > self.tone {
             self.tone = tone;
-            self.headline.clone_from(&incident.title);
+            self.headline = incident.heading();
             self.url.clone_from(&incident.page);
             self.detail.clear();
-        } else if is_outage_alert(&incident.alert) {
+        } else if incident.topic == Topic::Outage {
             // The headline counts clusters, and the advice for one of them may not fit the others.
             return self;
         }
-        self.detail = format!("{} {}", self.detail, next_step(incident).unwrap_or_default());
+        self.detail = format!("{} {}", self.detail, incident.next_step);
         self
     }
 
@@ -139,27 +138,31 @@ impl StatusCard {
         StatusCard { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
     }
 
-    pub(super) fn of_license(context: &RequestContext, license: &LicenseUse) -> StatusCard {
+    pub(super) fn of_license(context: &RequestContext, license: &License) -> StatusCard {
         let left = license.expires.map_or(0, |time| context.seconds_until(time));
         let valid = format!("Valid for {}", span(left.unsigned_abs()));
-        let (tone, headline) = match license.state.as_str() {
-            "NONE" => (Tone::Warn, "No license".to_owned()),
-            "ACTIVE" if license.unregistered => (Tone::Bad, "Not in force".to_owned()),
-            "ACTIVE" if left > LICENSE_NOTICE_SECONDS => (Tone::Good, valid),
-            "ACTIVE" if left > 0 => (Tone::Warn, valid),
-            "ACTIVE" => (Tone::Bad, "Expired, in its grace period".to_owned()),
-            _ => (Tone::Bad, "Expired".to_owned()),
+        let (tone, headline) = match &license.state {
+            LicenseState::None => (Tone::Warn, "No license".to_owned()),
+            LicenseState::Active if license.unregistered => (Tone::Bad, "Not in force".to_owned()),
+            LicenseState::Active if left > LICENSE_NOTICE_SECONDS => (Tone::Good, valid),
+            LicenseState::Active if left > 0 => (Tone::Warn, valid),
+            LicenseState::Active => (Tone::Bad, "Expired, in its grace period".to_owned()),
+            LicenseState::Expired => (Tone::Bad, "Expired".to_owned()),
+            LicenseState::Other(state) => (Tone::Warn, wording::name(state)),
         };
 
         let used = license.max_clusters.map_or_else(
             || "no limit of clusters".to_owned(),
             |max| format!("{} of {} used", number(license.clusters), count(max, "cluster")),
         );
-        let detail = match Time::exact(license.expires).text().split_once(' ') {
+        let detail = match license.expires {
             _ if license.unregistered => "Muster lacks its own registration, so it refuses all \
                                           users except administrators. Activate the license again."
                 .to_owned(),
-            Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
+            Some(_) => {
+                let ends = if left > 0 { "Ends" } else { "Ended" };
+                format!("{ends} {}; {used}.", Time::day(license.expires).text())
+            }
             None => "Activate a license before you register clusters.".to_owned(),
         };
         StatusCard {
@@ -186,8 +189,8 @@ fn group_detail(health: &GroupHealth) -> String {
 }
 
 pub(super) fn worst_open<'a>(
-    incidents: impl Iterator<Item = &'a FleetIncident>,
-) -> Option<&'a FleetIncident> {
-    let open = incidents.filter(|incident| incident.resolved_at.is_none() && !incident.works_again);
-    open.min_by_key(|incident| std::cmp::Reverse(Badge::of_severity(&incident.severity).tone))
+    incidents: impl Iterator<Item = &'a Incident>,
+) -> Option<&'a Incident> {
+    let open = incidents.filter(|incident| incident.is_open() && !incident.works_again);
+    open.min_by_key(|incident| std::cmp::Reverse(&incident.severity))
 }

@@ -1,9 +1,9 @@
 //! The management of one cluster: what its page shows of it, and the rotation of its secrets.
 
 use askama::Template;
-use muster_proto::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
+use muster_proto::v1::{ClusterFilter, PolicyDrift, RotateSecretsRequest};
 use muster_state::rpcs;
-use muster_views::fleet::is_managed;
+use muster_views::cluster::Cluster;
 use muster_views::management::{drift_name, failed_conditions, management_fields, resource_text};
 use tonic::Status;
 
@@ -11,9 +11,8 @@ use super::{api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
-use crate::console::pages::cluster::describe;
+use crate::console::pages::cluster::requested;
 use crate::console::pages::section::{Cell, Row, Section, column, optional};
-use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{cluster_url, or_dash};
 
@@ -32,7 +31,7 @@ impl ManagementCard {
     /// None for an enterprise server.
     pub(in crate::console::pages) fn of(
         context: &RequestContext,
-        cluster: &FleetCluster,
+        cluster: &Cluster,
     ) -> Option<ManagementCard> {
         let ago = |time: Option<_>| match time {
             None => "never".to_owned(),
@@ -49,7 +48,7 @@ impl ManagementCard {
                 .map(|failed| format!("Unprotected: {}. {}", failed.detail, failed.remedy.clone()))
                 .collect(),
             enroll_command: enroll.to_string(),
-            rotate_url: (is_managed(cluster) && context.may(rpcs::MANAGEMENT_ROTATE_SECRETS))
+            rotate_url: (cluster.managed && context.may(rpcs::MANAGEMENT_ROTATE_SECRETS))
                 .then(|| url("/console/cluster/rotate", &[("id", &cluster.id)])),
         })
     }
@@ -58,7 +57,7 @@ impl ManagementCard {
 /// None without drift.
 pub(in crate::console::pages) fn drift(
     context: &RequestContext,
-    cluster: &FleetCluster,
+    cluster: &Cluster,
 ) -> Option<Section> {
     let drift = &cluster.management.as_ref()?.drift;
     let row = |drift: &PolicyDrift| {
@@ -91,7 +90,7 @@ pub(in crate::console::pages) fn drift(
 }
 
 pub(in crate::console) async fn rotate(context: &RequestContext) -> Outcome {
-    let id = present(describe(context).await?.cluster)?.id;
+    let id = requested(context).await?.id;
     let command = muster("cluster rotate-secrets").argument(&id);
     Form::new(context, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
         .effect(

@@ -2,7 +2,7 @@
 
 use muster_proto::v1::{GetLicenseDeliveryRequest, ListOrder, ListRequest};
 use muster_state::rpcs;
-use muster_views::fleet::is_managed;
+use muster_views::cluster::Cluster;
 use tonic::Status;
 
 use super::Style;
@@ -65,10 +65,9 @@ async fn unmanaged(context: &RequestContext) -> Result<Section, Status> {
     let mut rows = Vec::new();
     for _ in 0..SEARCHED_PAGES_MAX {
         let list = context.fleet().list(request.clone()).await?.into_inner();
-        let clusters = list
-            .clusters
-            .iter()
-            .filter(|cluster| !cluster.enterprise_server && !is_managed(cluster));
+        let clusters = Cluster::all(list.clusters)
+            .into_iter()
+            .filter(|cluster| !cluster.enterprise_server && !cluster.managed);
         rows.extend(clusters.map(|cluster| {
             let step = if cluster.management.is_some() { "Install its agent" } else { "Enroll it" };
             cluster_row(&cluster.id, Cell::text(step))
