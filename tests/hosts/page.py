@@ -14,6 +14,7 @@ from provider import CLIENT_ID, CLIENT_SECRET, REDIRECT_URI
 ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/guides/installation.md"
 RESTORE_PAGE = ROOT / "docs/runbooks/recovery.md"
+CERTIFICATES_PAGE = ROOT / "docs/runbooks/certificates.md"
 PACKAGES = Path(os.environ["PACKAGES"])
 
 

@@ -162,7 +162,8 @@ def renew(replicas):
 
     old_certificates = certificates()
     old_processes = processes()
-    page.run(*page.commands("Renew the certificates"))
+    renew_all, install_all, *_ = page.commands("Certificate renewal", page.CERTIFICATES_PAGE)
+    page.run(renew_all, install_all)
     until("the new certificates", lambda: certificates().isdisjoint(old_certificates))
     assert processes() == old_processes, "the renewal has restarted a replica"
     shell("muster status --wait 2m")

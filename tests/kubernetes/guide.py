@@ -14,6 +14,7 @@ NAMESPACE = "enterprise"
 HOST = "muster.example"
 PROXY = "pachyderm-proxy"
 RECOVERY = ROOT / "docs/runbooks/recovery.md"
+UPGRADE = ROOT / "docs/guides/upgrade.md"
 
 
 def section(heading, page=GUIDE):
@@ -134,7 +135,7 @@ def leave_pending_rollback(release):
     running = max(it["revision"] for it in history if it["status"] in ("deployed", "superseded"))
 
     pods = [release.uid(pod) for pod in PODS]
-    (step,) = commands("### Helm is stuck in pending-rollback")
+    (step,) = commands("### Helm is stuck in pending-rollback", UPGRADE)
     run(release, f"{step.replace('REVISION', str(running))} --namespace {release.namespace}")
     assert release.field("statefulset/muster", ".status.updateRevision") == release.field(
         "statefulset/muster", ".status.currentRevision"
