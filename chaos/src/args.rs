@@ -12,7 +12,7 @@ use crate::simulation::plan::PlanOverrides;
 use crate::volumes::VolumesArgs;
 
 /// Runs Muster's consensus core and state in deterministic simulations with injected faults, and
-/// checks the invariants in chaos/README.md.
+/// checks the invariants in chaos/src/checks/mod.rs.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "muster-chaos", version, args_conflicts_with_subcommands = true)]
 #[expect(clippy::struct_excessive_bools, reason = "command-line flags")]

@@ -67,7 +67,7 @@ groups:
           max by (job) (muster_notification_queue and on (job, instance) muster:leader)
           or (muster:notification_queue and on (job) muster:leaderless)
 
-  # The problems that the alert MusterReplicaProblem reports. docs/reference/problems.md describes them.
+  # The problems that the alert MusterReplicaProblem reports. docs/runbooks/problems.md describes them.
   - name: muster-problems
     rules:
       # Notices are left out, and so are the problems that have an alert of their own, always or at the moment.

@@ -74,10 +74,12 @@ pub(crate) fn spelling_gaps(state: &State, policy: &Policy) -> Vec<String> {
 
 pub(crate) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
     let users = state.management().users();
-    let other = users
-        .other_spelling(user)
-        .map(str::to_owned)
-        .or_else(|| users.other_spelling_of_group(user))?;
+    // The last login counts, because a provider can change the case of an address.
+    let other = match users.spellings(user).into_iter().max_by_key(|record| record.seen()) {
+        Some(newest) if newest.user == user => return None,
+        Some(newest) => newest.user.clone(),
+        None => users.other_spelling_of_group(user)?,
+    };
     Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
 }
 

@@ -1,4 +1,4 @@
-//! Encrypts whole backups with the STREAM construction over AES-256-GCM. `docs/reference/backups.md`
+//! Encrypts whole backups with the STREAM construction over AES-256-GCM. `docs/guides/backups.md`
 //! describes the format.
 
 use std::fmt;

@@ -10,6 +10,9 @@
 //! | 2 | the *generation*: starts at random, and increases with each restore |
 //! | 3 | a digest of the name of the restored backup |
 //! | 3 | random |
+//!
+//! Between a group's newest scheduled backup and its manual ones, the highest Raft log index wins, even if
+//! another backup has a later date.
 
 use std::collections::{BTreeMap, BTreeSet};
 

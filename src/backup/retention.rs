@@ -1,4 +1,7 @@
 //! Which scheduled backups are deleted.
+//!
+//! Days and weeks are those of the schedule's time zone, and the current ones count. The leader deletes
+//! nothing while its retention settings differ from those of most voters.
 
 use std::time::Duration;
 

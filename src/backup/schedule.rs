@@ -1,4 +1,7 @@
 //! The times of scheduled backups, in seconds since the Unix epoch.
+//!
+//! With daylight saving time, a backup in the skipped hour is due when the clocks go forward, and one in
+//! the repeated hour only the first time. A schedule that covers every hour runs both times.
 
 use std::fmt;
 use std::iter::successors;

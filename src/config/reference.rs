@@ -19,7 +19,7 @@ Each setting can be given in three ways. If it is given more than once, the firs
 3. a TOML file, named by `--config` or `MUSTER_CONFIG`: `data = \"/var/lib/muster\"`
 
 Lists are separated by commas in flags and variables, and are arrays in the file. Muster also reads
-[environment variables of Pachyderm](../guides/pachctl.md#environment-variables).
+[environment variables of Pachyderm](clients.md#environment-variables).
 
 Durations have the same syntax in settings, in the flags of all commands and in documents: one or more numbers with a unit,
 such as `500ms`, `1.5h`, `1h30m` or `30d`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d` (24 hours), and `0` needs none.

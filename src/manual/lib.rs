@@ -1,13 +1,17 @@
 //! The manual of this release. Replicas serve it and the command line prints it, so that an operator has the
 //! runbooks of the running version during an outage. The Markdown in `docs/` is the only source.
 
+mod contents;
 mod html;
 mod links;
+mod search;
 mod section;
 mod terminal;
 
 use std::sync::OnceLock;
 
+pub use contents::{Chapter, contents};
+pub use search::{Hit, search};
 pub use section::Section;
 
 /// The content of each file, by its path below `docs/`.
@@ -17,6 +21,12 @@ static FILES: OnceLock<Files> = OnceLock::new();
 
 /// The page with the conventions and the alerts. The procedures are in the directory of the same name.
 pub const RUNBOOKS_PAGE: &str = "runbooks.md";
+
+/// The page that lists all others.
+pub const INDEX_PAGE: &str = "README.md";
+
+/// The only page that is beside `docs/` in the repository, and not below it.
+const CHANGELOG_PAGE: &str = "CHANGELOG.md";
 
 /// The program passes the table of `muster-manual-files` when it starts. Until then, the manual is empty.
 pub fn load(files: Files) {
@@ -33,7 +43,19 @@ pub fn file(path: &str) -> Option<&'static [u8]> {
 }
 
 /// The former paths of pages, to which bookmarks and earlier releases link, with their present ones.
-const MOVED: [(&str, &str); 1] = [("guides/restore.md", "runbooks/recovery.md")];
+const MOVED: [(&str, &str); 11] = [
+    ("guides/restore.md", "runbooks/recovery.md"),
+    ("reference/apply.md", "guides/apply.md"),
+    ("reference/backups.md", "guides/backups.md"),
+    ("reference/directories.md", "guides/remove-access.md"),
+    ("reference/fleet.md", "guides/fleet.md"),
+    ("reference/identity-provider.md", "guides/applications.md"),
+    ("reference/management.md", "guides/management.md"),
+    ("reference/migration.md", "guides/migration.md"),
+    ("reference/pachyderm-versions.md", "adoption.md"),
+    ("reference/problems.md", "runbooks/problems.md"),
+    ("reference/security.md", "guides/security.md"),
+];
 
 /// The present path of a page that has moved.
 pub fn moved_to(path: &str) -> Option<&'static str> {

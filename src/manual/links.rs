@@ -1,6 +1,6 @@
 //! Where the links of a page lead.
 
-use crate::{Page, file};
+use crate::{CHANGELOG_PAGE, Page, file};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target<'a> {
@@ -23,8 +23,13 @@ pub(crate) fn resolve(page: Page, link: &str) -> Target<'_> {
         return Target::Manual { path: page.path.to_owned(), anchor };
     }
 
-    let mut parts: Vec<&str> = page.path.split('/').collect();
-    parts.pop();
+    // Links are written for the repository, so this is a path from its root.
+    let mut parts: Vec<&str> = Vec::new();
+    if page.path != CHANGELOG_PAGE {
+        parts.push("docs");
+        parts.extend(page.path.split('/'));
+        parts.pop();
+    }
     for part in relative.split('/') {
         if part != ".." {
             parts.push(part);
@@ -33,6 +38,10 @@ pub(crate) fn resolve(page: Page, link: &str) -> Target<'_> {
         }
     }
 
-    let path = parts.join("/");
+    let path = match parts.as_slice() {
+        ["docs", below @ ..] => below.join("/"),
+        [CHANGELOG_PAGE] => CHANGELOG_PAGE.to_owned(),
+        _ => return Target::Repository,
+    };
     if file(&path).is_some() { Target::Manual { path, anchor } } else { Target::Repository }
 }

@@ -48,7 +48,7 @@ impl Page {
         sections
     }
 
-    fn events(self) -> impl Iterator<Item = (Event<'static>, Range<usize>)> {
+    pub(crate) fn events(self) -> impl Iterator<Item = (Event<'static>, Range<usize>)> {
         Parser::new_ext(self.markdown, Options::ENABLE_TABLES).into_offset_iter()
     }
 }
@@ -67,6 +67,15 @@ fn assign_anchors(sections: &mut [Section]) {
 impl Section {
     pub fn is_whole_page(&self) -> bool {
         self.level == HeadingLevel::H1
+    }
+
+    /// The sections directly below this one.
+    pub fn subsections(&self) -> Vec<Section> {
+        let mut below = self.page.sections();
+        below.retain(|it| it.level > self.level && self.range.contains(&it.range.start));
+        let highest = below.iter().map(|section| section.level).min();
+        below.retain(|section| Some(section.level) == highest);
+        below
     }
 
     /// The whole page is parsed, because links may be defined outside of the section.

@@ -4,6 +4,9 @@
 //! Initial members create a group only if all of them have empty folders; if one belongs to a group,
 //! the others join it. A single initial member has no peer to ask. It creates a group only if nothing
 //! accepts connections at the address of the group. No replica creates one while a group connects to it.
+//!
+//! If the group's address is unreachable, a replica with peer certificates joins through any running
+//! initial member. Its client ports stay closed while it waits, so that clients try another replica.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

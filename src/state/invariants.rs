@@ -2,6 +2,41 @@
 //!
 //! Each invariant has a name such as `FLEET-1`, and is described above its check. The checks of
 //! `MANAGEMENT-1` to `MANAGEMENT-3` are in `management/records.rs`.
+//!
+//! A violation names its invariant by one of these IDs:
+//!
+//! - FLEET-1: cluster IDs have 1 to 4096 bytes without control characters; addresses are not empty.
+//! - FLEET-2: the number of clusters is within its limit.
+//! - FLEET-3: no time is in the future, and no heartbeat is older than the registration of its cluster.
+//! - FLEET-4: the numbers of clusters by state and the rows of arrivals agree with the clusters; events are
+//!   within their limit.
+//! - INCIDENT-1: an incident's first update opens it, and no update comes after its resolution; a subject
+//!   has at most one open incident of a kind; updates are queued only for receivers that exist.
+//! - LICENSE-1: a license has an expiry and an activation code, either in plaintext or encrypted.
+//! - ENTERPRISE-1: the server's own registration has an ID.
+//! - ANSWERS-1, ANSWERS-2: the indexes of the idempotency cache agree, and its size is within its limit; it
+//!   is ordered by time.
+//! - QUARANTINE-1: the number of unknown clusters is within its limit, and none has a heartbeat in the
+//!   future.
+//! - AUTH-1: while auth is on, root has the role `clusterAdmin` on the cluster.
+//! - AUTH-2: while auth is off, there are no tokens, revoked tokens or groups.
+//! - AUTH-3: the indexes of tokens agree, and so do those of groups.
+//! - AUTH-4: a revocation of all of a principal's tokens is stored only while some of them await deletion;
+//!   the number of such revocations is limited.
+//! - AUTH-5: no token in the revocation list is stored as a token; the list is within its limit.
+//! - IDENTITY-1: connectors and clients are complete and within their limits.
+//! - IDENTITY-2: the numbers of connectors and clients are within their limits.
+//! - IDENTITY-3: the indexes of codes, refresh tokens and revoked grants agree; their numbers are within
+//!   the limits; key IDs are unique.
+//! - NOTIFY-1: receivers of notifications are complete and within their limits; no receiver's delivery
+//!   position is past the newest event.
+//! - MANAGEMENT-1: managed clusters exist; no client is linked to two clusters.
+//! - MANAGEMENT-2: revisions of locks and of groups are unique, and none is in the future; locks, policies
+//!   and enrollment tokens are within their limits.
+//! - MANAGEMENT-3: no locked user has a valid token.
+//! - AUDIT-1: audit records are numbered without gaps, and the hash chain of the newest is valid; evicted
+//!   records are older than the chain.
+//! - AUDIT-2: the numbers of audit records and of aggregated calls are within their limits.
 
 use crate::audit::AuditLog;
 use crate::auth::bindings::Resource;

@@ -1,5 +1,8 @@
 //! The lease with which rollouts and stopping replicas take turns. The state only orders the grants.
 //! Whether a lease is over depends on which replicas run, which the proposer of the next one observes.
+//!
+//! An upgrade that restarts no pod delays the next region by 30 seconds. Among stopping voters, the one
+//! whose wait ends first goes first, and a voter stops anyway after 10 seconds without a quorum.
 
 use std::sync::Arc;
 

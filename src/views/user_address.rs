@@ -8,6 +8,9 @@ use crate::shell::quote;
 /// A gRPC address with such a port is that of Pachyderm's proxy. pachd itself serves no pages.
 const WEB_PORTS: [u16; 4] = [80, 443, 8080, 8443];
 
+/// The placeholder in the command for the repair. Pasting it unchanged repairs nothing.
+const EXAMPLE: &str = "grpcs://HOST:443";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserAddress {
     address: Address,
@@ -18,6 +21,9 @@ impl UserAddress {
     /// Without a port, a URL has that of the web. pachctl would take 30650 instead.
     pub fn parse(text: &str) -> Option<UserAddress> {
         let text = text.trim().trim_end_matches('/');
+        if text == EXAMPLE {
+            return None;
+        }
         if let Some(address) = Address::of_url(text) {
             return Some(UserAddress { address, serves_pages: true });
         }
@@ -55,7 +61,7 @@ pub fn needs_repair(user_address: &str, address: &str, issuer: &str) -> bool {
 }
 
 pub fn repair_command(id: &str) -> String {
-    format!("muster license update-cluster --id={} --user-address grpcs://HOST:443", quote(id))
+    format!("muster license update-cluster --id={} --user-address {EXAMPLE}", quote(id))
 }
 
 #[cfg(test)]
@@ -83,7 +89,9 @@ mod tests {
 
     #[test]
     fn a_user_elsewhere_gets_no_invalid_or_local_address() {
-        for text in ["javascript://a:1", "https://a.example@b.example", "a;$(b)", "unix:///a", ""] {
+        for text in
+            ["javascript://a:1", "https://a.example@b.example", "a;$(b)", "unix:///a", EXAMPLE, ""]
+        {
             assert_eq!(UserAddress::offered(text, true), None, "{text}");
         }
         for text in

@@ -1,4 +1,7 @@
 //! The syntax of cookies (RFC 6265). Muster's names and values need no quoting.
+//!
+//! A cookie is `Secure` if the client uses TLS, if any proxy reports `https`, or if the console URL or
+//! Muster's own redirect URI is an `https` URL for the requested host.
 
 use actix_web::http::header::{COOKIE, HeaderMap};
 

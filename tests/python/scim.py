@@ -1,4 +1,4 @@
-"""Tests SCIM with the independent scim2-tester, and the limits in docs/reference/directories.md.
+"""Tests SCIM with the independent scim2-tester, and the limits in docs/guides/remove-access.md.
 
 scim.py MUSTER [unittest's arguments]
 """

@@ -1,5 +1,18 @@
 //! Simulates the way from a stopped cluster to the receivers of notifications, with the state machine,
 //! the schedule and the dispatchers of the server. Only what receivers have accepted is checked.
+//!
+//! The invariants, with the mutants that violate them:
+//!
+//! - `Named`: After a cluster has been stopped for 15 minutes, not counting outages of the group, each
+//!   matching receiver has an open alert that names it. This may take 2 more minutes in which the group and
+//!   the receiver work, and the cluster is not muted or in maintenance. This also holds if the receiver
+//!   refuses all messages about another cluster. Mutants: `DigestTruncated`, `RejectionUnsplit`.
+//! - `NoFalseAlarm`: No cluster that has sent all its heartbeats is reported as missing or lost, also not
+//!   after a maintenance of its network. Mutants: `OutageUnexcused`, `MaintenanceEndAlerts`.
+//! - `OneEnd`: Each start has exactly one end, apart from repetitions with the same ID, also when suspended
+//!   leaders resume. Mutants: `EndUnsent`, `FormerLeaderSends`.
+//! - `Paged`: No incident reaches a pager only as the trigger of an acknowledged alert, which notifies
+//!   nobody. Mutants: `PageJoined`.
 
 mod group;
 mod inbox;

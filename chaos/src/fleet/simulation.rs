@@ -235,7 +235,7 @@ impl<'a> Simulation<'a> {
             self.outcome.above_late_at_once.max(self.above_late.len());
     }
 
-    /// When a stopped cluster must be LOST, by the rules in docs/reference/fleet.md: after the third heartbeat
+    /// When a stopped cluster must be LOST, by the rules in docs/guides/fleet.md: after the third heartbeat
     /// that it could have sent.
     fn latest_lost(&self, cluster: &Cluster) -> u64 {
         // For log time, the step of the clocks is an outage of an hour. Later it loses that hour again.

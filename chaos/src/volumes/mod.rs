@@ -4,6 +4,17 @@
 //!
 //! The simulation of a group cannot have these faults, because its invariants assume one process for
 //! each replica, and one history.
+//!
+//! The invariants, with the mutants that violate them:
+//!
+//! - `OneLeader`, `NoLostWrite`: A term has one leader, and no acknowledged write is lost while copies run.
+//!   Mutants: `LaterProcessWins`.
+//! - `CopyStaysOut`: A copy acknowledges nothing, and stays out once it can reach the group. An empty copy
+//!   is never admitted. Mutants: `NewcomerAlwaysAdmitted`.
+//! - `OriginalServes`: No original is taken for a copy or an old disk. A majority serves after the disks
+//!   were set back.
+//! - `AgentKeepsPolicies`: An agent never gets older policies than it has. Mutants: `RollbackUnnoticed`.
+//! - `RollbackReported`: The group is in quarantine exactly if the agent has seen a state that it has lost.
 
 mod agent;
 mod host;

@@ -2,6 +2,10 @@
 //!
 //! A transfer interrupts all requests for a moment. So it takes place only while the group is
 //! stable, and is written to the log first, so that every leader keeps the interval.
+//!
+//! Leadership moves only after 10 seconds without an election, a lost or returned voter, or a membership
+//! change. The target must have kept up for that time, have no worse problems than the leader, and reach
+//! all replicas that the leader reaches.
 
 use std::collections::{BTreeMap, BTreeSet};
 

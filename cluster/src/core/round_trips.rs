@@ -1,4 +1,8 @@
 //! Measures the round-trip times to all members, and records the longest one between voters.
+//!
+//! The heartbeat interval is one round trip, from 200 to 600 ms. Even with fixed timeouts, the election
+//! timeout is at least 4 round trips, and a replica uses the automatic one after 3 failed elections, so
+//! that a leader can always be elected.
 
 use std::collections::{BTreeMap, VecDeque};
 

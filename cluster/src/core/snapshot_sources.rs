@@ -8,6 +8,10 @@
 //!
 //! Raft gets the follower's snapshot as a message of the leader. That is correct if both are in the
 //! same term: the follower has applied only entries that this leader has committed or inherited.
+//!
+//! A peer is a source only if its round trip is at most half of the leader's; if that transfer fails, the
+//! leader sends the snapshot. A broken transfer resumes at the first missing chunk, unless the receiver has
+//! restarted or the sender has a newer snapshot.
 
 use std::collections::BTreeMap;
 

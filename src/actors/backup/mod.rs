@@ -7,6 +7,10 @@
 //!
 //! The *destination*, or *store*, is the folder or bucket with the backups. A backup's name contains
 //! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
+//!
+//! A new leader writes all backups missed in the last 2 minutes, and after a longer outage only the most
+//! recent one. A backup that fails its verification is renamed to `NAME.damaged` and written again. If the
+//! newest backup has neither a license nor clusters, the first of either causes another backup.
 
 pub mod manual;
 mod presence;

@@ -1,6 +1,10 @@
 //! When the `StatefulSet` of a Helm release may be updated. Up to 1.36, Kubernetes replaces its pods from
 //! the highest ordinal to 0, and starts even if other pods are down. From 1.37, it first replaces all
 //! unavailable pods at once. A feature gate selects the rule, so the check must be right under both.
+//!
+//! A release with a broken pod goes first if the quorum survives the stop of its highest pod. If several
+//! releases have unavailable pods and none has the lease, only one whose highest pod is broken passes, at
+//! the end of its time. If no replica responds, the check passes only if the DNS shows no ready pod.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lists the files of `docs/`, so that the crate includes each of them.
+//! Lists the files of `docs/` and the changelog, so that the crate includes each of them.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -23,7 +23,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             r#"({name:?}, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), {source:?}))),"#
         )?;
     }
-    table.push(']');
+    table.push_str(
+        r#"("CHANGELOG.md", include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../CHANGELOG.md")))]"#,
+    );
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("files.rs"), table)?)
 }
 

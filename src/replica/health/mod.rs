@@ -28,6 +28,8 @@ mod public_address;
 mod reachability;
 mod readiness;
 pub mod redundancy;
+#[cfg(test)]
+mod reference;
 mod rule;
 mod settings;
 mod states;

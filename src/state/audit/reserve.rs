@@ -1,5 +1,8 @@
 //! Audit records that newer ones have displaced from the hash chain. Administrative changes have a part of
 //! their own, so that no number of logins can delete one. Within a part, `shares` decides who loses a record.
+//!
+//! Downloads of snapshots count as administrative changes. The other part drops the records of a principal
+//! that floods the log, which is one that caused the newest record and more than half of the chain.
 
 use std::sync::Arc;
 

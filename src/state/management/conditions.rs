@@ -2,7 +2,7 @@
 //! the last report of its agent, the age of that report, and the current state. The conditions in
 //! turn decide whether a lock is shown as "confirmed", and a policy as "applied".
 //!
-//! `checks` has the rule of each condition, and `docs/reference/management.md` lists them.
+//! `checks` has the rule of each condition, and `docs/guides/management.md` lists them.
 
 use muster_log::{ConditionKind as Kind, SyncReport};
 

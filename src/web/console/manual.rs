@@ -4,9 +4,11 @@
 //! them most when neither is available.
 
 use actix_web::http::StatusCode;
+use actix_web::web::Query;
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
-use muster_manual::{Page, Section};
+use muster_manual::{Chapter, Hit, Page, Section, contents};
+use serde::Deserialize;
 
 use super::download::compressed;
 use super::problem;
@@ -18,8 +20,31 @@ const DOCS_URL: &str = "/console/docs";
 #[derive(Template)]
 #[template(path = "console/manual.html")]
 struct ManualPage<'a> {
-    section: &'a Section,
-    html: String,
+    title: &'a str,
+    chapters: Vec<Chapter>,
+    query: &'a str,
+    content: Content<'a>,
+}
+
+enum Content<'a> {
+    Text { section: &'a Section, headings: Vec<Section>, html: String },
+    Hits(Vec<Hit>),
+}
+
+impl ManualPage<'_> {
+    fn shows(&self, path: &str) -> bool {
+        matches!(self.content, Content::Text { section, .. } if section.page.path == path)
+    }
+
+    fn respond(&self, request: &HttpRequest) -> HttpResponse {
+        let Ok(html) = self.render() else { return HttpResponse::InternalServerError().finish() };
+        compressed(request, HttpResponse::Ok().content_type("text/html; charset=utf-8"), html)
+    }
+}
+
+#[derive(Deserialize)]
+struct Search {
+    search: String,
 }
 
 /// The URL of the runbook with this heading.
@@ -36,8 +61,14 @@ pub(super) async fn all_runbooks(request: HttpRequest) -> HttpResponse {
 }
 
 pub(super) async fn file(request: HttpRequest) -> HttpResponse {
+    if let Ok(Query(Search { search })) = Query::from_query(request.query_string()) {
+        let content = Content::Hits(muster_manual::search(&search));
+        let page = ManualPage { title: "Search", chapters: contents(), query: &search, content };
+        return page.respond(&request);
+    }
+
     let path = match request.match_info().query("path") {
-        "" => "README.md",
+        "" => muster_manual::INDEX_PAGE,
         path => path,
     };
     if let Some(present) = muster_manual::moved_to(path) {
@@ -62,9 +93,10 @@ fn whole_page(path: &str) -> Option<Section> {
 
 fn show(request: &HttpRequest, section: Option<Section>) -> HttpResponse {
     let Some(section) = section else { return not_found() };
-    let page = ManualPage { html: section.to_html(DOCS_URL), section: &section };
-    let Ok(html) = page.render() else { return HttpResponse::InternalServerError().finish() };
-    compressed(request, HttpResponse::Ok().content_type("text/html; charset=utf-8"), html)
+    let html = section.to_html(DOCS_URL);
+    let content = Content::Text { section: &section, headings: section.subsections(), html };
+    ManualPage { title: &section.heading, chapters: contents(), query: "", content }
+        .respond(request)
 }
 
 fn not_found() -> HttpResponse {

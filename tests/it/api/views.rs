@@ -126,7 +126,7 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
 
         // A row of the console has the state and its age. The cause is on the cluster's page.
         let list = page(&format!("/clusters?state={liveness}&text={id}"));
-        let row = between(&list, "<tbody>\n", '\n');
+        let row = list.split_once("<tbody>").unwrap().1.split_once("</tr>").unwrap().0;
         for word in summary.split([' ', ':']) {
             assert!(row.contains(word), "{id} lacks {word}: {row}");
         }

@@ -36,11 +36,18 @@ fn properties(argument: &Arg) -> Vec<String> {
         ("switch", values.min_values() == 0),
         ("value", values.takes_values()),
         ("repeated", is_repeated || values.max_values() > 1),
-        ("commas", argument.get_value_delimiter() == Some(',')),
+        ("commas", argument.get_value_delimiter() == Some(',') || takes_cluster_ids(argument)),
         ("global", argument.is_global_set()),
     ];
     words.extend(kinds.into_iter().filter(|(_, applies)| *applies).map(|(it, _)| it.to_owned()));
     words
+}
+
+/// The command splits these lists itself, because only the server knows whether an ID has a comma.
+/// `management::routine` tests that.
+fn takes_cluster_ids(argument: &Arg) -> bool {
+    let is_list = matches!(argument.get_action(), clap::ArgAction::Append);
+    is_list && matches!(argument.get_long(), Some("cluster" | "add-cluster" | "remove-cluster"))
 }
 
 #[test]

@@ -214,6 +214,18 @@ async fn lists_are_narrowed_to_the_selected_clusters() {
 async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
     let admin = fleet_in_two_regions().await;
     assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a\nb\n");
+    for command in
+        ["cluster label --cluster a,b new=yes", "silence create two --cluster a,b --for 1h"]
+    {
+        assert_eq!(admin.json(&format!("{command} --yes"))["clusters"], 2, "{command}");
+    }
+    assert_eq!(admin.json("silence end two --cluster a,b --yes")["clusters"], 2);
+    admin.ok("policy create two --cluster a,b --group g --role repoReader --yes");
+    admin.ok("policy update two --add-cluster b,c --yes");
+    assert!(admin.ok("policy list").contains("cluster:id in (a,b,c)"));
+    admin.ok("receiver create webhook two http://127.0.0.1:1 --cluster a,b");
+    assert!(admin.ok("receiver list").contains("cluster:id in (a,b)"));
+
     admin.ok("license add-cluster --id a,b --address grpc://127.0.0.1:1");
 
     assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a,b\n");
@@ -224,7 +236,7 @@ async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
     }
     assert_eq!(admin.json("silence end s --cluster a,b")["clusters"], 1);
     admin.ok("policy create p --cluster a,b --group g --role repoReader --yes");
-    assert!(admin.ok("export").contains("a%2Cb"));
+    assert!(admin.ok("policy list").contains("cluster:id=a%2Cb"));
 
     admin.ok("cluster delete a,b --yes");
     let listed = admin.json("cluster events --cluster a,b");

@@ -1,5 +1,8 @@
 //! libpq's connection parameters, from the connection string and the environment. Each one is
 //! supported, or refused by its name.
+//!
+//! The password comes from the first of: the connection string, the service file,
+//! `--postgres-password-file`, `PGPASSWORD`, and the password file.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,7 @@
 //! TLS for PostgreSQL, by libpq's parameters and its files in `~/.postgresql`.
+//!
+//! Stricter than libpq: a file that a parameter names must exist, a failed certificate check never falls
+//! back to plaintext, and an `sslmode` that requires TLS fails on a Unix socket.
 
 use std::path::Path;
 use std::sync::Arc;

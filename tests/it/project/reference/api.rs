@@ -16,7 +16,7 @@ const INTRODUCTION: &str = "\
 # gRPC API
 
 All RPCs of a replica, and the messages of Muster's own package, `muster.v1`. The other packages have
-[Pachyderm's messages](../guides/pachctl.md#differences-from-pachyderm). This page is generated from the files in
+[Pachyderm's messages](clients.md#differences-from-pachyderm). This page is generated from the files in
 [`proto/proto`](../../proto/proto) and from `src/state/rpcs.rs`. Tools such as `grpcurl` get the same definitions by
 server reflection.
 

@@ -16,7 +16,7 @@ All commands of `muster`, with their arguments. `muster help COMMAND` prints the
 the definitions in `src/cli/`.
 
 The guides explain the [exit codes](../guides/operations.md#exit-codes) and the
-[environment variables of Pachyderm](../guides/pachctl.md#environment-variables). Durations have the same syntax as in
+[environment variables of Pachyderm](clients.md#environment-variables). Durations have the same syntax as in
 the [configuration](configuration.md).
 
 Nouns also work in the plural, and verbs have the usual synonyms, such as `ls`, `get`, `show`, `add` and `rm`. Scripts may

@@ -1,0 +1,159 @@
+//! Finds the sections that contain the words of a query.
+
+use std::cmp::Reverse;
+use std::sync::OnceLock;
+
+use pulldown_cmark::{Event, TagEnd};
+
+use crate::{CHANGELOG_PAGE, Page, Section};
+
+/// Anybody can search without a login, so a query has a small cost. Further words are ignored.
+const WORDS_MAX: usize = 8;
+const HITS_MAX: usize = 20;
+const EXCERPT_WORDS: usize = 36;
+/// A word in a heading counts like this many in the text.
+const HEADING_WEIGHT: usize = 6;
+/// A long section must not win only by repeating a word.
+const REPETITIONS_MAX: usize = 4;
+/// These pages mention nearly every word, so the guides come before them.
+const SECONDARY_PAGES: [&str; 3] = ["reference/api.md", "reference/cli.md", CHANGELOG_PAGE];
+
+#[derive(Clone, Debug)]
+pub struct Hit {
+    pub section: &'static Section,
+    pub page_title: &'static str,
+    /// The text around the first match.
+    pub excerpt: String,
+}
+
+/// A section with its own text, which excludes its subsections.
+struct Entry {
+    section: Section,
+    page_title: String,
+    text: String,
+    lowercase_heading: String,
+    lowercase_text: String,
+}
+
+/// The best hits first. A section that has more of the words is always better.
+pub fn search(query: &str) -> Vec<Hit> {
+    static ENTRIES: OnceLock<Vec<Entry>> = OnceLock::new();
+    let entries = ENTRIES.get_or_init(|| Page::all().flat_map(entries_of).collect());
+
+    let query = query.to_lowercase();
+    let stems: Vec<&str> = query.split_whitespace().take(WORDS_MAX).map(stem).collect();
+    let mut found: Vec<_> = entries.iter().filter_map(|it| Some((it.rank(&stems)?, it))).collect();
+    found.sort_by_key(|(rank, _)| Reverse(*rank));
+
+    let hit = |entry: &'static Entry| Hit {
+        section: &entry.section,
+        page_title: &entry.page_title,
+        excerpt: entry.excerpt(&stems),
+    };
+    found.into_iter().take(HITS_MAX).map(|(_, entry)| hit(entry)).collect()
+}
+
+/// Lets `ports` find `port`, and `sizing` find `sizes`.
+fn stem(word: &str) -> &str {
+    let stems = ["ing", "ed", "s"].into_iter().filter_map(|ending| word.strip_suffix(ending));
+    stems.into_iter().find(|stem| stem.len() >= 3).unwrap_or(word)
+}
+
+fn entries_of(page: Page) -> Vec<Entry> {
+    let sections = page.sections();
+    let mut texts = vec![String::new(); sections.len()];
+    for (event, range) in page.events() {
+        let started = sections.partition_point(|section| section.range.start <= range.start);
+        let Some(text) = texts.get_mut(started.saturating_sub(1)) else { continue };
+        match event {
+            Event::Text(part) | Event::Code(part) => text.push_str(&part),
+            Event::End(TagEnd::Heading(_)) => text.clear(),
+            Event::SoftBreak | Event::End(TagEnd::Paragraph | TagEnd::Item | TagEnd::TableCell) => {
+                text.push(' ');
+            }
+            _ => {}
+        }
+    }
+
+    let page_title = sections.first().map(|first| first.heading.clone()).unwrap_or_default();
+    let entry = |(section, text): (Section, String)| Entry {
+        lowercase_heading: section.heading.to_lowercase(),
+        lowercase_text: format!("{page_title} {text}").to_lowercase(),
+        page_title: page_title.clone(),
+        section,
+        text,
+    };
+    sections.into_iter().zip(texts).map(entry).collect()
+}
+
+/// A greater rank is better, and earlier fields decide first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    words: usize,
+    is_primary: bool,
+    score: usize,
+}
+
+impl Entry {
+    /// None if the entry has none of the words.
+    fn rank(&self, stems: &[&str]) -> Option<Rank> {
+        let is_primary = !SECONDARY_PAGES.contains(&self.section.page.path);
+        let mut rank = Rank { words: 0, is_primary, score: 0 };
+        for stem in stems {
+            let score = HEADING_WEIGHT * occurrences(&self.lowercase_heading, stem)
+                + occurrences(&self.lowercase_text, stem);
+            rank.words += usize::from(score > 0);
+            rank.score += score;
+        }
+        (rank.words > 0).then_some(rank)
+    }
+
+    fn excerpt(&self, stems: &[&str]) -> String {
+        let words: Vec<&str> = self.text.split_whitespace().collect();
+        let matches =
+            |word: &&str| stems.iter().any(|it| occurrences(&word.to_lowercase(), it) > 0);
+        let start = words.iter().position(matches).unwrap_or(0).saturating_sub(EXCERPT_WORDS / 3);
+
+        let shown: Vec<&str> = words.iter().copied().skip(start).take(EXCERPT_WORDS).collect();
+        let before = if start > 0 { "… " } else { "" };
+        let after = if start + shown.len() < words.len() { " …" } else { "" };
+        format!("{before}{}{after}", shown.join(" "))
+    }
+}
+
+/// Counts only the starts of words, so that `port` does not find `report`.
+fn occurrences(text: &str, stem: &str) -> usize {
+    let starts_word = |(position, _): &(usize, &str)| {
+        !text.get(..*position).unwrap_or_default().ends_with(char::is_alphanumeric)
+    };
+    text.match_indices(stem).filter(starts_word).take(REPETITIONS_MAX).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_questions_have_their_page_among_the_first_hits() {
+        crate::load(muster_manual_files::FILES);
+        for (query, page) in [
+            ("ports firewall", "reference/deployment.md"),
+            ("sizing", "adoption.md"),
+            ("Read-only access", "guides/console.md"),
+            ("silence", "guides/silences.md"),
+            ("lost majority", "runbooks/recovery.md"),
+            ("disk_full", "runbooks/problems.md"),
+        ] {
+            let pages: Vec<_> =
+                search(query).iter().take(3).map(|it| it.section.page.path).collect();
+            assert!(pages.contains(&page), "{query}: {pages:?}");
+        }
+    }
+
+    #[test]
+    fn hidden_commands_and_empty_queries_find_nothing() {
+        crate::load(muster_manual_files::FILES);
+        assert!(search("$MANUAL").is_empty());
+        assert!(search("  ").is_empty());
+    }
+}
