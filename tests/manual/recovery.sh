@@ -85,7 +85,7 @@ wait_for_lost_role() {
 }
 
 add_clusters() {
-  "$tests/hosts/install" && start_pachd lab && start_pachd payroll || return
+  start_pachd lab && start_pachd payroll || return
   pachctl enterprise register --id lab || return
 
   muster cluster enrollment-token create --cluster payroll --reusable "${attributes[@]}" >enrollment-token || return
