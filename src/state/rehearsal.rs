@@ -3,6 +3,8 @@
 use muster_log::command::Kind;
 use muster_log::{Caller, Command, Rejection};
 
+use crate::fleet::Cluster;
+use crate::fleet::health::record::LastSilence;
 use crate::level::Feature;
 use crate::{LogTime, State};
 
@@ -28,6 +30,14 @@ impl State {
     pub fn rehearse_evaluation(&mut self, id: &str) {
         if !self.has(Feature::Incidents) {
             return;
+        }
+
+        // A plan must also name the incidents that open once the grace period after a silence is over.
+        let has_last_silence =
+            |cluster: &Cluster| cluster.health.last_silence() != LastSilence::None;
+        if self.has(Feature::GraceAfterSilences) && self.fleet.get(id).is_some_and(has_last_silence)
+        {
+            self.fleet.modify(id, |cluster| cluster.health.forget_last_silence());
         }
 
         let now = self.time;

@@ -44,26 +44,26 @@ impl AgentSetup<'_> {
     /// The steps expect the token in the file `enrollment-token`.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps = vec![Step {
-            explanation: "If Pachyderm uses an external Postgres, make sure that it has a database \
-                          named dex. With the values below, pachd does not start without it, and \
-                          members of an enterprise server often lack it. As the administrator of \
-                          Postgres, with the user of pachd for PACHD_USER:",
+            explanation: "If Pachyderm uses an external Postgres, that Postgres needs a database named \
+                          dex, or pachd does not start with the values below. Clusters that are \
+                          registered with an enterprise server often lack the database. Run this as \
+                          the administrator of Postgres, and replace PACHD_USER with pachd's user:",
             to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
         }];
         steps.push(Step {
-            explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
-                          cluster's root token. If auth was \
-                          activated with pachctl, first write its root token into the file \
-                          yourself. Keep the file, because the values below delete the Secret \
-                          pachyderm-auth. Also generate a secret for Pachyderm's Console:",
+            explanation: "Work in a separate directory for each cluster, with kubectl set to pachd's \
+                          namespace. These commands save the cluster's root token in the file \
+                          root-token, and generate a secret for Pachyderm's Console. If you activated \
+                          auth with pachctl, first write the token into that file yourself. Keep the \
+                          file, because the values below delete the Secret pachyderm-auth:",
             to_paste: SAVE_SECRETS.to_owned(),
         });
 
         if self.has_private_ca {
             steps.push(Step {
                 explanation: "Save Muster's CA certificate as ca.crt, and give it to pachd. If pachd or its \
-                              proxy already has a TLS Secret, first read \"Values of Pachyderm's chart\" in the \
-                              guide on central management:",
+                              proxy already has a TLS Secret, first read \"Values of Pachyderm's chart\" on the \
+                              manual's page \"Enroll clusters\":",
                 // Console 2.7 mounts `tls.crt` of this Secret. Without a key, pachd ignores that file.
                 to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt --from-file=tls.crt=ca.crt".to_owned(),
             });

@@ -119,7 +119,8 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert!(cli.ok(&["cluster", "list"]).contains("silenced"));
     cli.ok(&["silence", "end", "upgrade"]);
     let of = |id| json(&cli, &["cluster", "describe", id])["maintenance_until"].clone();
-    assert_eq!(of("pach-1"), Value::Null);
+    // A silent cluster stays silenced while it has time to report back.
+    wait::until("the end of the grace period", || of("pach-1").is_null().then_some(()));
     cli.ok(&[&start[..], &["pach-2"]].concat());
     assert!(of("pach-2").is_string());
     cli.ok(&["silence", "end", "--cluster", "pach-2"]);
@@ -133,7 +134,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let filtered = ["cluster", "events", "--type", "clusterlost", "--cluster", "pach-1"];
     let lost = json(&cli, &filtered);
     assert!(lost["events"].as_array().unwrap().iter().all(|it| it["type"] == "ClusterLost"));
-    assert!(cli.ok(&filtered).contains("LOST"));
+    assert!(cli.ok(&filtered).contains("pach-1 is unknown"));
 
     // Both continue after a restart of the replica.
     replicas.restart(0);

@@ -205,6 +205,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     cli.ok(&["cluster", "update", "payroll", "--mute"]);
     wait_for(&new, "Muster: [muted] unknown: payroll");
     cli.ok(&["cluster", "update", "payroll", "--unmute"]);
+    wait_lost(&cli, "payroll");
     wait::until("the new incident at the receiver", || {
         let listed = json(&cli, &["receiver", "list"]);
         (listed["receivers"][0]["queue"] == 0).then_some(())

@@ -228,7 +228,7 @@ async fn failed_deliveries_are_listed_and_retried() {
     let failed = &operator.receiver("ops")["failed"][0];
     assert_eq!((&failed["subject"], &failed["error"]), (&"a".into(), &"HTTP status 500".into()));
     let table = operator.ok(&["list"]);
-    assert!(table.contains("cluster a is unknown: two heartbeats"), "{table}");
+    assert!(table.contains("cluster a is unknown: "), "{table}");
 
     // After ten errors, LOST tries to overtake MISSING, and fails too.
     let printed = operator.ok(&["retry", "ops"]);

@@ -219,6 +219,10 @@ impl ClusterHealth {
         self.irregular.as_ref().map_or(LastSilence::None, |it| it.last_silence)
     }
 
+    pub(crate) fn forget_last_silence(&mut self) {
+        self.change_irregular(|it| it.last_silence = LastSilence::None);
+    }
+
     /// The gaps so far no longer count for the learned interval.
     pub(crate) fn forget_gaps(&mut self) {
         self.regular_gaps = 0;
