@@ -23,7 +23,11 @@ use crate::management::is_unprotected;
 /// The fields mean the same as in [`FleetCluster`], and are serialized as in `muster cluster list -o json`.
 /// An enum is `Unspecified` if an older server sends no value, or a newer one an unknown value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-#[expect(clippy::struct_excessive_bools, reason = "the fields of the released output")]
+#[expect(
+    clippy::struct_excessive_bools,
+    clippy::struct_field_names,
+    reason = "the fields of the released output"
+)]
 pub struct Cluster {
     pub id: String,
     pub address: String,

@@ -80,14 +80,14 @@ impl Released for Option<ClusterManagement> {
             })
         });
         Some(serde_json::json!({
-            "conditions": Vec::from_iter(conditions),
+            "conditions": conditions.collect::<Vec<_>>(),
             "enrolled_at": management.enrolled_at.released(),
             "clients": management.clients,
             "policies": management.policies,
             "policies_applied": management.policies_applied,
             "locks_applied": management.locks_applied,
             "problem": management.problem,
-            "drift": Vec::from_iter(drift),
+            "drift": drift.collect::<Vec<_>>(),
             "has_newer_state": management.has_newer_state,
             "rotation_requested_at": management.rotation_requested_at.released(),
             "rotated_at": management.rotated_at.released(),

@@ -39,7 +39,12 @@ def named_as_lost(body):
         lines = body["payload"]["custom_details"]["all"]
     else:
         lines = [line for block in body.get("blocks", [])[1:] for line in block["text"]["text"].splitlines()]
-    return [name for line in lines if re.search(r"critical\] unknown|critical\] cluster \S+ is unknown", line) for name in CLUSTER.findall(line)]
+    return [
+        name
+        for line in lines
+        if re.search(r"critical\] unknown|critical\] cluster \S+ is unknown", line)
+        for name in CLUSTER.findall(line)
+    ]
 
 
 def report(messages, events, count):

@@ -173,7 +173,7 @@ kinds! {
         remedy: RIGHT_KEY,
         concern: Replica, command: "muster replica describe", runbook: "Data key rotation",
     }
-    /// Clients refuse a certificate that is in use. The incident MusterCertificateExpired reports that.
+    /// Clients refuse a certificate that is in use. The incident `MusterCertificateExpired` reports that.
     CertificateExpired = "certificate_expired" {
         scope: Summarized, alarm: Status, readiness: UnreadyIfAnyServes, impairment: MINOR,
         title: "A certificate for clients has expired on REPLICA",
@@ -445,7 +445,7 @@ kinds! {
         remedy: SAME_SETTINGS,
         concern: Replica, command: "muster replica describe", runbook: "settings_changing",
     }
-    /// The certificate for connections between replicas has expired. The incident MusterCertificateExpired
+    /// The certificate for connections between replicas has expired. The incident `MusterCertificateExpired`
     /// reports that.
     PeerCertificateExpired = "peer_certificate_expired" {
         scope: Summarized, alarm: Status, readiness: Ready, impairment: MINOR,
@@ -461,7 +461,7 @@ kinds! {
         remedy: "Install the certificate together with its key, before the next restart.",
         concern: Replica, command: "muster replica describe", runbook: "Certificate renewal",
     }
-    /// The replica cannot write its audit file. The incident MusterAuditLag reports that.
+    /// The replica cannot write its audit file. The incident `MusterAuditLag` reports that.
     AuditFileFailing = "audit_file_failing" {
         scope: Replica, alarm: Status, readiness: Ready, impairment: MINOR,
         title: "The audit file cannot be written on REPLICA",
@@ -489,7 +489,7 @@ kinds! {
         remedy: "Activate the license and auth.",
         concern: License, command: "muster replica describe", runbook: "auth_off",
     }
-    /// Muster lacks its own registration, and serves only administrators. The incident MusterUnregistered
+    /// Muster lacks its own registration, and serves only administrators. The incident `MusterUnregistered`
     /// reports that.
     Unregistered = "unregistered" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
@@ -497,7 +497,7 @@ kinds! {
         remedy: "Activate the license again with muster license activate.",
         concern: License, command: "muster license activate", runbook: "MusterUnregistered",
     }
-    /// The last scheduled backup has failed. The incident MusterBackupFailing reports that.
+    /// The last scheduled backup has failed. The incident `MusterBackupFailing` reports that.
     BackupsFailing = "backups_failing" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
         title: "The scheduled backup was not written",

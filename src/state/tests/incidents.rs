@@ -233,8 +233,8 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_with_the_next_mi
         let of = if ids.is_empty() { "all clusters" } else { ids };
         let events = [
             format!("150 maintenance m of {of} started for 1h40m"),
+            "250 cluster a had a problem at the end of the maintenance".to_owned(),
             format!("250 maintenance m of {of} ended"),
-            "316 cluster a had a problem at the end of the maintenance".to_owned(),
         ];
         assert_eq!(maintenance_events(&replica), events);
         assert!(replica.state.monitoring().planned_silences().get("m").is_none());
@@ -242,12 +242,12 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_with_the_next_mi
 }
 
 #[test]
-fn downtime_is_planned_from_an_occurrence_until_the_next_heartbeat_is_missing() {
+fn an_earlier_outage_is_planned_only_during_an_occurrence() {
     for ids in ["", "a"] {
         let replica = monitored(&format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 197);
         let downtimes = replica.state.fleet().get("a").unwrap().health.timeline();
         let periods = downtimes.periods.iter().map(|it| (it.start_us / 60_000_000, it.is_planned));
-        assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (196, false)]);
+        assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (180, false)]);
     }
 }
 

@@ -119,8 +119,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert!(cli.ok(&["cluster", "list"]).contains("silenced"));
     cli.ok(&["silence", "end", "upgrade"]);
     let of = |id| json(&cli, &["cluster", "describe", id])["maintenance_until"].clone();
-    // A silent cluster stays silenced while it has time to report back.
-    wait::until("the end of the grace period", || of("pach-1").is_null().then_some(()));
+    assert_eq!(of("pach-1"), Value::Null);
     cli.ok(&[&start[..], &["pach-2"]].concat());
     assert!(of("pach-2").is_string());
     cli.ok(&["silence", "end", "--cluster", "pach-2"]);

@@ -42,9 +42,9 @@ pub(super) fn resolve(view: &View<'_>, name: &str) -> ResolvedName {
     let is_address =
         resolved.addresses.iter().any(|it| it.eq_ignore_ascii_case(&resolved.principal));
     match resolved.addresses.first() {
-        Some(newest) if !is_address => resolved.principal = newest.clone(),
+        Some(newest) if !is_address => resolved.principal.clone_from(newest),
         None if !is_known(view, &resolved.principal) => {
-            resolved.warning = Some(unknown_warning(view, name))
+            resolved.warning = Some(unknown_warning(view, name));
         }
         _ => {}
     }

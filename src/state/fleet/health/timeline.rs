@@ -143,6 +143,13 @@ impl Timeline {
         self.current().is_some_and(|period| period.is_planned)
     }
 
+    /// Whether the current downtime is planned, and its outage did not begin before the maintenance.
+    pub(crate) fn is_planned_from_start(&self) -> bool {
+        let outage = self.outages().next_back().unwrap_or_default();
+        let first = outage.iter().find(|period| Liveness::of(period) != Liveness::Excused);
+        self.is_planned() && first.is_some_and(|period| period.is_planned)
+    }
+
     /// Planned downtime counts as up.
     pub(crate) fn unplanned_liveness(&self) -> Liveness {
         if self.is_planned() { Liveness::Up } else { self.liveness() }

@@ -73,8 +73,9 @@ impl Evaluator<'_> {
         deadline.max(ended + self.grace())
     }
 
-    /// The end of the maintenance of a cluster, if it is in maintenance at `now`. Planned downtime
-    /// continues while the cluster has time to report back, because it may work already.
+    /// The end of the maintenance of a cluster, if it is in maintenance at `now`. Downtime that
+    /// began in the maintenance stays planned while the cluster has time to report back, because it
+    /// may work already.
     pub fn maintenance_end(self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
         if let Some(end) = self.planned_end(cluster, now) {
             return Some(end);
@@ -82,7 +83,7 @@ impl Evaluator<'_> {
         if !self.entry.has(Feature::GraceAfterSilences) {
             return self.extended_maintenance_at_level_10(cluster, now);
         }
-        if !cluster.health.timeline().is_planned() {
+        if !cluster.health.timeline().is_planned_from_start() {
             return None;
         }
 
