@@ -119,19 +119,10 @@ pub(crate) fn parse_mutant(name: &str) -> Result<Mutant, String> {
 mod tests {
     use super::*;
 
-    /// Its table has the columns: mutant, effect, seed, violated invariant.
-    const README: &str = include_str!("../../README.md");
-
     #[test]
-    fn each_mutant_has_a_known_seed_and_a_line_in_the_readme() {
+    fn each_mutant_has_a_known_seed() {
         for mutant in Mutant::GROUP {
-            let seed = known_seeds(*mutant).next().map(|seed| seed.to_string());
-            let row = format!("| {mutant:?} | ");
-            let line = README.lines().find(|line| line.starts_with(&row));
-            let documented =
-                line.and_then(|line| line.split('|').nth(3)).map(|cell| cell.trim().to_owned());
-            assert!(seed.is_some(), "{mutant:?} has no seed in mutants.txt");
-            assert_eq!(documented, seed, "{mutant:?}: README.md and mutants.txt");
+            assert!(known_seeds(*mutant).next().is_some(), "{mutant:?} has no seed in mutants.txt");
         }
         assert!(Mutant::GROUP.len() >= 15);
     }

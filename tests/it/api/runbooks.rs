@@ -44,7 +44,10 @@ async fn every_runbook_opens_without_a_login_or_a_quorum_and_has_no_dead_link() 
             assert_eq!(response.status, 200, "{path}");
             assert!(!response.body.contains("<!--"), "{path}");
 
-            let targets = reference.captures_iter(&response.body).map(|found| found[1].to_owned());
+            let targets = reference.captures_iter(&response.body).map(|found| match &found[1] {
+                heading if heading.starts_with('#') => format!("{path}{heading}"),
+                target => target.to_owned(),
+            });
             links.extend(
                 targets.filter(|target| !target.contains("://") && target != "/console/incidents"),
             );
@@ -54,6 +57,11 @@ async fn every_runbook_opens_without_a_login_or_a_quorum_and_has_no_dead_link() 
     }
 
     assert!(pages.len() > 80, "{:?}", pages.keys());
+    assert!(pages.contains_key("/console/docs/CHANGELOG.md"));
+    assert_eq!(http::get(port, "/console/docs/reference/fleet.md").unwrap().status, 301);
+
+    let found = http::get(port, "/console/docs?search=silence+%3Cb%3E").unwrap().body;
+    assert!(found.contains("guides/silences.md#") && !found.contains("<b>"), "{found}");
     for path in ["/console/runbooks/none", "/console/docs/../Cargo.toml", "/console/docs/none.png"]
     {
         assert_eq!(http::get(port, path).unwrap().status, 404, "{path}");
