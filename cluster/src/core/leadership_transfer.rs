@@ -3,28 +3,16 @@
 use std::cmp::Reverse;
 
 use muster_hooks::mutant;
-use raft::{INVALID_ID, StateRole};
+use raft::StateRole;
 
 use super::message::{Kind, MemberHealthReport, TransferLeaderRequest};
 use super::{Core, Output};
-use crate::disk::DiskHealth;
 use crate::impairment::Impairment;
 use crate::types::ReplicaId;
 
 /// Election timeouts between two attempts to yield leadership. Raft drops all
 /// proposals during an attempt, which takes one timeout if it fails.
 const RETRY_TIMEOUTS: u64 = 4;
-/// Election timeouts for which entries may wait for their commit before the leader steps down.
-const STUCK_TIMEOUTS: u64 = 8;
-/// Election timeouts that the other voters then get for an election among themselves.
-const ABSTENTION_TIMEOUTS: u64 = 6;
-
-/// The leader's commit index, and the tick since which later entries have waited.
-#[derive(Clone, Copy)]
-pub(super) struct PendingCommit {
-    index: u64,
-    since: u64,
-}
 
 impl Core {
     pub(super) fn transfer_leadership(&mut self, to: Option<ReplicaId>, out: &mut Vec<Output>) {
@@ -72,38 +60,6 @@ impl Core {
         };
         self.controller.next_transfer_tick = self.ticks + RETRY_TIMEOUTS * self.election_ticks();
         self.node.transfer_leader(to.0);
-        true
-    }
-
-    /// Steps down if heartbeats reach a majority but entries do not, as when large packets are lost.
-    /// A transfer cannot help then, because the successor would need those entries. Returns whether
-    /// this replica has stepped down.
-    pub(super) fn step_down_if_stuck(&mut self) -> bool {
-        let log = &self.node.raft.raft_log;
-        let pending = &mut self.controller.pending_commit;
-        pending.take_if(|pending| pending.index != log.committed);
-        if log.committed == log.last_index() {
-            return false;
-        }
-        let since =
-            pending.get_or_insert(PendingCommit { index: log.committed, since: self.ticks }).since;
-        if self.ticks - since < STUCK_TIMEOUTS * self.election_ticks() {
-            return false;
-        }
-
-        // A leader that still serves reads is better than none.
-        let can_elect = |id| {
-            let disk = self.controller.health_report(id).map(MemberHealthReport::disk);
-            self.is_in_contact(id) && disk.is_some_and(|disk| disk != DiskHealth::Stalled)
-        };
-        if !self.membership.conf.is_quorum(|id| id != self.config.me && can_elect(id)) {
-            return false;
-        }
-
-        // With the longest log, this replica would win the next election.
-        self.abstains_until = self.ticks + ABSTENTION_TIMEOUTS * self.election_ticks();
-        let term = self.node.raft.term;
-        self.node.raft.become_follower(term, INVALID_ID);
         true
     }
 

@@ -12,7 +12,6 @@ use protobuf::Message as _;
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::leadership_transfer::PendingCommit;
 use super::message::MemberHealthReport;
 use super::placement::PlacementController;
 use super::promotion::NotReady;
@@ -44,7 +43,6 @@ pub(super) struct MembershipController {
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
     pub(super) next_transfer_tick: u64,
-    pub(super) pending_commit: Option<PendingCommit>,
     reconnected_at: BTreeMap<ReplicaId, u64>,
     pub(super) placement: PlacementController,
 }
@@ -102,7 +100,7 @@ impl Core {
 
         self.update_observers(now);
         self.observe_voters(now);
-        if self.step_down_if_stuck() || self.yield_to_healthier_voter() || !self.clock.is_known() {
+        if self.yield_to_healthier_voter() || !self.clock.is_known() {
             return;
         }
         if self.must_postpone_proposals() {

@@ -13,7 +13,7 @@ use crate::types::{GroupId, ReplicaId, Timestamp};
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerMessage {
     /// `None` if a newer release sent a kind that this one does not know.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     pub kind: Option<Kind>,
 }
 
@@ -52,6 +52,9 @@ pub enum Kind {
     /// Requests the offer of a snapshot with at least this index from a follower.
     #[prost(uint64, tag = "14")]
     SnapshotRequest(u64),
+    /// The sender has stopped leading this term, and knows no successor.
+    #[prost(uint64, tag = "15")]
+    SteppedDown(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]

@@ -44,6 +44,7 @@ mod snapshot_sources;
 mod snapshot_transfers;
 mod snapshots;
 mod status;
+mod step_down;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -79,6 +80,7 @@ use snapshot_sources::SnapshotSources;
 use snapshot_transfers::{SnapshotTransfers, TransferOutcome};
 use snapshots::SnapshotState;
 pub use status::{CoreStatus, MemberStatus};
+use step_down::QuorumWatch;
 use timers::RAFT_ELECTION_UNITS;
 pub use timers::TimeoutTicks;
 
@@ -177,6 +179,7 @@ pub struct Core {
     disk: DiskHealth,
     impairment: Impairment,
     links: LinkTable,
+    quorum_watch: QuorumWatch,
     /// A leader that has stepped down does not campaign before this tick.
     abstains_until: u64,
     longer_log: LongerLog,
@@ -234,6 +237,7 @@ impl Core {
             disk: DiskHealth::Healthy,
             impairment: Impairment::NONE,
             links: LinkTable::default(),
+            quorum_watch: QuorumWatch::default(),
             abstains_until: 0,
             longer_log: LongerLog::default(),
             dropped_messages: 0,
@@ -388,7 +392,15 @@ impl Core {
             self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
         }
         self.tick_snapshot_sources(out);
+
+        let was_leader = self.node.raft.state == StateRole::Leader;
+        if was_leader {
+            self.step_down_if_useless();
+        }
         self.tick_raft();
+        if was_leader && self.node.raft.state != StateRole::Leader {
+            self.announce_step_down(out);
+        }
     }
 
     fn is_overloaded(&self) -> bool {
@@ -501,6 +513,7 @@ impl Core {
             Kind::Pong(pong) => self.handle_pong(from, pong),
             Kind::Placement(report) => self.handle_placement(from, report.into()),
             Kind::SnapshotRequest(index) => self.handle_snapshot_request(from, index, out),
+            Kind::SteppedDown(term) => self.handle_step_down(from, term),
         }
         Ok(())
     }

@@ -113,14 +113,19 @@ impl Core {
     }
 
     /// A broken connection usually means that the leader's process has exited, and is detected long
-    /// before the election timeout. If the leader sends nothing within one heartbeat interval and
-    /// one tick, its lease expires here, and the replicas campaign one after the other.
+    /// before the election timeout. The leader has one heartbeat interval and one tick to show otherwise.
     pub(super) fn suspect_leader(&mut self, peer: ReplicaId) {
+        self.expire_lease(peer, self.timeouts().heartbeat + 1);
+    }
+
+    /// If `peer` is the leader and sends nothing within these ticks, its lease expires here, and the
+    /// replicas campaign one after the other.
+    pub(super) fn expire_lease(&mut self, peer: ReplicaId, within_ticks: u32) {
         if self.node.raft.state != StateRole::Follower || self.node.raft.leader_id != peer.0 {
             return;
         }
-        let TimeoutTicks { election, heartbeat } = self.timeouts();
-        let elapsed = election.saturating_sub(heartbeat + 1) as usize * self.units_per_tick();
+        let election = self.timeouts().election;
+        let elapsed = election.saturating_sub(within_ticks) as usize * self.units_per_tick();
         let raft = &mut self.node.raft;
         raft.election_elapsed = raft.election_elapsed.max(elapsed);
         self.suspected_leader = Some(peer);

@@ -7,6 +7,7 @@ mod raft_rs;
 mod regions;
 mod scenarios;
 mod sick_leader;
+mod step_down;
 mod test_group;
 
 use super::{Core, CoreConfig, Input, MembershipPolicy, Output, SnapshotPolicy};

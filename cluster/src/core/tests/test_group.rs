@@ -133,6 +133,8 @@ pub(super) struct TestGroup {
     /// The disk health of replicas; healthy by default.
     pub(super) health: BTreeMap<ReplicaId, DiskHealth>,
     pub(super) disconnected: BTreeSet<ReplicaId>,
+    /// Replicas that can send, but receive nothing.
+    pub(super) deaf: BTreeSet<ReplicaId>,
     /// Replicas whose large messages are lost.
     pub(super) small_mtu: BTreeSet<ReplicaId>,
     /// Offsets of the wall clocks in microseconds.
@@ -171,6 +173,7 @@ impl TestGroup {
             formats: BTreeMap::new(),
             health: BTreeMap::new(),
             disconnected: BTreeSet::new(),
+            deaf: BTreeSet::new(),
             small_mtu: BTreeSet::new(),
             clock_offsets: BTreeMap::new(),
             stalled: BTreeSet::new(),
@@ -466,6 +469,9 @@ impl TestGroup {
     pub(super) fn deliver(&mut self, from: ReplicaId, to: ReplicaId, payload: Bytes) {
         self.check_durable(from, &payload);
         if self.disconnected.contains(&from) || self.disconnected.contains(&to) {
+            return;
+        }
+        if self.deaf.contains(&to) {
             return;
         }
         // The handshake does the same.
