@@ -14,6 +14,7 @@ mod regions;
 mod replicas;
 mod report;
 mod requests;
+mod resources;
 mod restore;
 mod subprocess;
 mod test_run;

@@ -38,6 +38,7 @@ pub(super) struct Replicas {
 
 struct ReplicaProcess {
     child: Option<Child>,
+    started_at: Instant,
     cgroup: Cgroup,
     connection: RootConnection,
     /// The file with its join token, and the address of the replica through which it joined.
@@ -85,6 +86,7 @@ impl Replicas {
             let cgroup = Cgroup::create(format!("{}-r{at}", stage.name));
             members.push(ReplicaProcess {
                 child: None,
+                started_at: Instant::now(),
                 cgroup,
                 connection: line,
                 joined_with: None,
@@ -183,6 +185,7 @@ impl Replicas {
         let child = command.spawn().map_err(|error| format!("cannot start r{at}: {error}"))?;
         member.cgroup.add_process(child.id());
         member.child = Some(child);
+        member.started_at = Instant::now();
         Ok(())
     }
 
@@ -262,6 +265,11 @@ impl Replicas {
 
     pub(super) fn is_running(&self, at: usize) -> bool {
         self.processes.get(at).is_some_and(|member| member.child.is_some())
+    }
+
+    pub(super) fn process_and_uptime(&self, at: usize) -> Option<(u32, Duration)> {
+        let member = self.processes.get(at)?;
+        Some((member.child.as_ref()?.id(), member.started_at.elapsed()))
     }
 
     /// Sends SIGKILL.

@@ -99,6 +99,7 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
     }
 
     write_fault_table(page, outcome)?;
+    write_resource_table(page, outcome)?;
     if !outcome.missing.is_empty() {
         writeln!(page, "\n**Not supported on this machine**, and not injected:\n")?;
         for (ability, why) in &outcome.missing {
@@ -108,6 +109,30 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
             let words = if words.is_empty() { "no fault".to_owned() } else { words.join("; ") };
             writeln!(page, "- {ability:?} ({why}): {words}")?;
         }
+    }
+    Ok(())
+}
+
+fn write_resource_table(page: &mut String, outcome: &RunResult) -> std::fmt::Result {
+    writeln!(
+        page,
+        "\n| replica | memory at the start | after {} s of quiet at the end | open files at the start | at the end \
+         | uptime at the end |\n|{}",
+        outcome.quiet_time.as_secs(),
+        " --- |".repeat(6)
+    )?;
+    let pairs = outcome.resources_at_start.iter().zip(&outcome.resources_at_end);
+    for (at, pair) in pairs.enumerate() {
+        let (Some(start), Some(end)) = pair else { continue };
+        writeln!(
+            page,
+            "| r{at} | {} MiB | {} MiB | {} | {} | {} s |",
+            start.resident_mib,
+            end.resident_mib,
+            start.open_files,
+            end.open_files,
+            end.uptime.as_secs()
+        )?;
     }
     Ok(())
 }

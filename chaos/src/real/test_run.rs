@@ -14,6 +14,7 @@ use super::environment::{Environment, path_text};
 use super::faults::{self, FaultKind, RECOVERY_TIMEOUT};
 use super::recorder::Recorder;
 use super::replicas::Replicas;
+use super::resources::{self, ResourceUse};
 use super::restore::{check_recovery, check_restore};
 use super::subprocess::run_program;
 use super::volumes::check_disks_set_back;
@@ -27,6 +28,9 @@ const CLIENT_COUNT: u64 = 8;
 const MAX_LAG: u64 = 200;
 /// Maximum number of search steps per key and checker.
 const CHECKER_BUDGET: usize = 2_000_000;
+/// The time without clients and faults before the last measurement of memory and files. A short run waits for
+/// only a twentieth of its duration.
+const QUIET_TIME_MAX: Duration = Duration::from_mins(1);
 /// Exit codes of replicas after a disk error.
 const DISK_ERROR_EXIT_CODES: [i32; 2] = [70, 74];
 
@@ -54,6 +58,11 @@ pub(super) struct RunResult {
     pub(super) checked: Option<HistoryReport>,
     /// Index and digest of the final state of each replica.
     pub(super) digests: Vec<(u64, u32)>,
+    /// By replica, before the clients start.
+    pub(super) resources_at_start: Vec<Option<ResourceUse>>,
+    /// By replica, after the quiet time.
+    pub(super) resources_at_end: Vec<Option<ResourceUse>>,
+    pub(super) quiet_time: Duration,
     /// All other errors.
     pub(super) errors: Vec<String>,
 }
@@ -113,6 +122,7 @@ async fn run_group(
     }
     let members = crowd.connections.get(..replicas.len()).unwrap_or_default();
     auth::activate_auth(members).await?;
+    outcome.resources_at_start = resources::measure(&replicas);
 
     let work = |number| tokio::spawn(clients::run_client(Arc::clone(&crowd), args.seed, number));
     let tasks: Vec<_> = (1..=CLIENT_COUNT).map(work).collect();
@@ -124,6 +134,12 @@ async fn run_group(
         }
     }
     (outcome.writes, outcome.reads) = crowd.recorder.response_counts();
+
+    if hurting.is_ok() && !stop.load(Ordering::Relaxed) {
+        outcome.quiet_time = QUIET_TIME_MAX.min(Duration::from_secs(args.seconds / 20));
+        sleep(outcome.quiet_time).await;
+        outcome.resources_at_end = resources::measure(&replicas);
+    }
 
     // The history is also written after a failure, for analysis.
     let reckoned = match &hurting {

@@ -25,7 +25,9 @@ use crate::report::print_line;
 pub(super) const HOME: usize = 0;
 /// Leadership returns to it at most once in this time.
 const MOVE_INTERVAL_SECONDS: u64 = 30;
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// A failure of etcd is a result of the comparison, so the test does not wait as long for it.
+pub(super) const ETCD_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Groups {
     pub(super) network: Network,
@@ -36,11 +38,16 @@ pub(super) struct Groups {
 }
 
 /// Repeats `attempt` until it returns a value.
-pub(super) async fn retry<T>(
+async fn retry<T>(what: &str, attempt: impl AsyncFnMut() -> Option<T>) -> Result<T, String> {
+    retry_for(RECOVERY_TIMEOUT, what, attempt).await
+}
+
+pub(super) async fn retry_for<T>(
+    timeout: Duration,
     what: &str,
     mut attempt: impl AsyncFnMut() -> Option<T>,
 ) -> Result<T, String> {
-    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    let deadline = Instant::now() + timeout;
     while let Ok(result) = timeout_at(deadline, attempt()).await {
         match result {
             Some(value) => return Ok(value),
@@ -48,7 +55,7 @@ pub(super) async fn retry<T>(
             None => sleep(Duration::from_millis(100)).await,
         }
     }
-    Err(format!("timeout after {RECOVERY_TIMEOUT:?}, waiting for {what}"))
+    Err(format!("timeout after {timeout:?}, waiting for {what}"))
 }
 
 /// The term and the leader of a system, if all of its replicas respond.
@@ -59,6 +66,15 @@ pub(super) async fn leadership(stores: &[Store]) -> Option<(u64, usize)> {
         leader = leader.max(leads.then_some((term, at)));
     }
     leader
+}
+
+/// Waits until each replica accepts a write.
+async fn await_writes(stores: &[Store], timeout: Duration) -> Result<(), String> {
+    for (at, store) in stores.iter().enumerate() {
+        let write = async || store.clone().heartbeat(HEARTBEAT_KEY.to_owned()).await.ok();
+        retry_for(timeout, &format!("a write at r{at}"), write).await?;
+    }
+    Ok(())
 }
 
 impl Groups {
@@ -93,25 +109,26 @@ impl Groups {
         })
         .await?;
 
-        for (_, stores) in groups.systems() {
-            retry("the first write", async || {
-                let store = stores.first()?;
-                let key = HEARTBEAT_KEY.to_owned();
-                // It may exist from an attempt without a response.
-                let _inserted = store.clone().insert(key.clone()).await;
-                store.clone().heartbeat(key).await.ok()
-            })
-            .await?;
-        }
+        let stores = groups.muster_stores();
+        retry("the first write", async || {
+            let store = stores.first()?;
+            let key = HEARTBEAT_KEY.to_owned();
+            // It may exist from an attempt without a response.
+            let _inserted = store.clone().insert(key.clone()).await;
+            store.clone().heartbeat(key).await.ok()
+        })
+        .await?;
         Ok(groups)
     }
 
-    /// The name of each system, and its replicas.
-    pub(super) fn systems(&self) -> Vec<(&'static str, Vec<Store>)> {
-        let muster = (0..self.replicas.len()).filter_map(|at| self.replicas.connection(at));
-        let etcd = self.etcd.iter().map(|etcd| etcd.clients.iter().cloned().map(Store::Etcd));
-        let etcd = etcd.map(|stores| ("etcd", stores.collect()));
-        [("Muster", muster.map(Store::Muster).collect())].into_iter().chain(etcd).collect()
+    pub(super) fn muster_stores(&self) -> Vec<Store> {
+        let connections = (0..self.replicas.len()).filter_map(|at| self.replicas.connection(at));
+        connections.map(Store::Muster).collect()
+    }
+
+    /// `None` without a comparison.
+    pub(super) fn etcd_stores(&self) -> Option<Vec<Store>> {
+        Some(self.etcd.as_ref()?.clients.iter().cloned().map(Store::Etcd).collect())
     }
 
     fn use_current_release(&mut self, at: usize) {
@@ -146,29 +163,23 @@ impl Groups {
                 etcd.start(at)
             };
             tokio::try_join!(muster, etcd)?;
-            self.await_replicas().await?;
+            await_writes(&self.muster_stores(), RECOVERY_TIMEOUT).await?;
+            if let Some(stores) = self.etcd_stores() {
+                // If a member does not return, its clients will show that.
+                let _is_back = await_writes(&stores, ETCD_TIMEOUT).await;
+            }
         }
         self.is_previous_release = false;
         Ok(())
     }
 
-    /// Waits until each replica of each system accepts a write.
-    async fn await_replicas(&self) -> Result<(), String> {
-        for (name, stores) in self.systems() {
-            for (at, store) in stores.iter().enumerate() {
-                let write = async || store.clone().heartbeat(HEARTBEAT_KEY.to_owned()).await.ok();
-                retry(&format!("r{at} of {name}"), write).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until all replicas work and the leaders are in the preferred region. Muster moves its
-    /// leader by itself.
-    pub(super) async fn settle(&self) -> Result<(), String> {
-        self.await_replicas().await?;
+    /// Waits until all replicas of Muster work, and Muster has moved its leader to the preferred region.
+    /// Returns the leader's host.
+    pub(super) async fn settle_muster(&self) -> Result<usize, String> {
+        let stores = self.muster_stores();
+        await_writes(&stores, RECOVERY_TIMEOUT).await?;
         if self.is_previous_release {
-            return Ok(());
+            return retry("a leader", async || Some(leadership(&stores).await?.1)).await;
         }
 
         retry("the preference for a region", async || {
@@ -182,21 +193,38 @@ impl Groups {
         })
         .await?;
 
-        let is_home = |leader: &(u64, usize)| Layout::region_of(leader.1) == HOME;
-        let mut home_leader = None;
-        for (name, stores) in self.systems() {
-            let (_, leader) = retry(&format!("the leader of {name} in its region"), async || {
-                // On the same host as Muster's, so that a fault hits both leaders.
-                if let Some((etcd, host)) = self.etcd.as_ref().zip(home_leader) {
-                    etcd.move_leader(host).await.ok()?;
-                }
-                let leader = leadership(&stores).await.filter(is_home)?;
-                home_leader.is_none_or(|host| host == leader.1).then_some(leader)
-            })
-            .await?;
-            home_leader = Some(leader);
+        let leader = retry("the leader in its region", async || {
+            let (_, leader) = leadership(&stores).await?;
+            (Layout::region_of(leader) == HOME).then_some(leader)
+        })
+        .await?;
+        await_writes(&stores, RECOVERY_TIMEOUT).await?;
+        Ok(leader)
+    }
+
+    /// Waits until all members of etcd work, with the leader on this host, so that a fault hits the leaders
+    /// of both systems.
+    pub(super) async fn settle_etcd(&self, host: usize) -> Result<(), String> {
+        let Some((etcd, stores)) = self.etcd.as_ref().zip(self.etcd_stores()) else {
+            return Ok(());
+        };
+        await_writes(&stores, ETCD_TIMEOUT).await?;
+        retry_for(ETCD_TIMEOUT, "the leader in its region", async || {
+            etcd.move_leader(host).await.ok()?;
+            leadership(&stores).await.filter(|(_, leader)| *leader == host)
+        })
+        .await?;
+        await_writes(&stores, ETCD_TIMEOUT).await
+    }
+
+    /// Lets etcd take part in the next scenario after it has failed in one.
+    pub(super) async fn restart_etcd(&mut self) -> Result<(), String> {
+        let Some(etcd) = &mut self.etcd else { return Ok(()) };
+        for at in 0..self.replicas.len() {
+            etcd.stop(at, "KILL").await;
+            etcd.start(at)?;
         }
-        self.await_replicas().await
+        Ok(())
     }
 
     /// The bytes of all messages that each replica of Muster has sent to other regions.

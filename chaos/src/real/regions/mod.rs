@@ -3,6 +3,7 @@
 mod etcd;
 mod groups;
 mod network;
+mod observation;
 mod relays;
 mod report;
 mod scenarios;
@@ -83,10 +84,5 @@ pub(super) async fn run(
         return Err(panic);
     }
     let is_correct = results.iter().all(scenarios::ScenarioResult::is_correct);
-    let page = if options.relays {
-        report::render_relays(&results)
-    } else {
-        report::render(&layout, &results)
-    };
-    Ok((page, is_correct.into()))
+    Ok((report::render(&layout, &results), is_correct.into()))
 }

@@ -1,9 +1,10 @@
-//! The report about the scenarios, in Markdown.
+//! The report about the scenarios, in Markdown. `tests/bench/figures.py` reads its first table.
 
 use std::fmt::Write as _;
 
 use super::network::{Layout, REGIONS};
-use super::scenarios::{ScenarioResult, SystemResult, Traffic};
+use super::observation::SystemResult;
+use super::scenarios::{ScenarioResult, Traffic};
 use super::workload::RegionResult;
 
 pub(super) fn render(layout: &Layout, results: &[ScenarioResult]) -> String {
@@ -11,34 +12,6 @@ pub(super) fn render(layout: &Layout, results: &[ScenarioResult]) -> String {
     // Writing to a string cannot fail.
     let _written = write_report(&mut page, layout, results);
     page
-}
-
-/// Without delays between the regions, latencies say nothing.
-pub(super) fn render_relays(results: &[ScenarioResult]) -> String {
-    let mut lines = vec![
-        format!(
-            "| fault | system | without service in {}, s | elections | lost writes | stale reads |",
-            REGIONS.join(" / ")
-        ),
-        format!("|{}", " --- |".repeat(6)),
-    ];
-    for result in results {
-        for system in &result.systems {
-            let regions = &system.regions;
-            let times: Vec<_> =
-                regions.iter().map(|it| format!("{:.1}", it.unavailable.as_secs_f64())).collect();
-            lines.push(format!(
-                "| {} | {} | {} | {} | {} | {} |",
-                result.scenario.description(),
-                system.name,
-                times.join(" / "),
-                system.elections,
-                regions.iter().map(|it| it.lost_writes).sum::<usize>(),
-                regions.iter().map(|it| it.stale_reads).sum::<usize>(),
-            ));
-        }
-    }
-    lines.join("\n") + "\n"
 }
 
 fn write_report(
@@ -51,47 +24,49 @@ fn write_report(
     writeln!(
         page,
         "{replicas} replicas; round trips a-b {ab} ms, a-c {ac} ms, b-c {bc} ms; to the nearest \
-         majority {majorities} ms. Cells have the regions {}.\n",
+         majority {majorities} ms. Cells have the regions {}. A time with > had not ended.\n",
         REGIONS.join(" / ")
     )?;
 
     writeln!(
         page,
-        "| fault | system | unavailable, s | median latency, ms | latency / majority | elections \
-         | lost writes | stale reads |\n|{}",
-        " --- |".repeat(8)
+        "| fault | system | without service, s | median latency, ms | elections | lost writes | stale reads |\n|{}",
+        " --- |".repeat(7)
     )?;
     for result in results {
-        for system in &result.systems {
-            writeln!(page, "| {} | {} |", result.scenario.description(), row(layout, system))?;
+        let fault = result.scenario.description();
+        writeln!(page, "| {fault} | Muster | {} |", row(&result.muster))?;
+        match &result.etcd {
+            Some(Ok(etcd)) => writeln!(page, "| {fault} | etcd | {} |", row(etcd))?,
+            Some(Err(why)) => writeln!(page, "| {fault} | etcd | failed: {why} | | | | |")?,
+            None => {}
         }
     }
 
-    let muster = results.iter().filter_map(|result| result.systems.first());
-    let regions: Vec<&RegionResult> = muster.flat_map(|system| &system.regions).collect();
-    let sum = |count: fn(&RegionResult) -> usize| regions.iter().map(|it| count(it)).sum::<usize>();
-    let writes = sum(|it| it.writes);
-    let reads = sum(|it| it.reads);
+    let regions = || results.iter().flat_map(|result| &result.muster.regions);
+    let writes: usize = regions().map(|region| region.writes).sum();
+    let reads: usize = regions().map(|region| region.reads).sum();
     writeln!(page, "\nChecked in Muster: {writes} acknowledged writes and {reads} reads.")?;
     results.iter().flat_map(|result| &result.traffic).try_for_each(|it| write_traffic(page, it))
 }
 
-fn row(layout: &Layout, system: &SystemResult) -> String {
-    let cell = |value: &dyn Fn(usize, &RegionResult) -> String| {
-        let values = system.regions.iter().enumerate().map(|(region, it)| value(region, it));
-        values.collect::<Vec<_>>().join(" / ")
+fn row(system: &SystemResult) -> String {
+    let cell = |value: fn(&RegionResult) -> String| {
+        system.regions.iter().map(value).collect::<Vec<_>>().join(" / ")
     };
-    let majority = |region| std::time::Duration::from_millis(layout.majority_ms(region));
     [
-        system.name.to_owned(),
-        cell(&|_, it| format!("{:.1}", it.unavailable.as_secs_f64())),
-        cell(&|_, it| it.median_latency.as_millis().to_string()),
-        cell(&|region, it| format!("{:.2}", it.median_latency.div_duration_f64(majority(region)))),
+        cell(time_without_service),
+        cell(|region| region.median_latency.as_millis().to_string()),
         system.elections.to_string(),
-        cell(&|_, it| it.lost_writes.to_string()),
-        cell(&|_, it| it.stale_reads.to_string()),
+        cell(|region| region.lost_writes.to_string()),
+        cell(|region| region.stale_reads.to_string()),
     ]
     .join(" | ")
+}
+
+fn time_without_service(region: &RegionResult) -> String {
+    let seconds = region.unavailable.as_secs_f64();
+    if region.has_recovered { format!("{seconds:.1}") } else { format!(">{seconds:.0}") }
 }
 
 fn write_traffic(page: &mut String, traffic: &Traffic) -> std::fmt::Result {
@@ -112,4 +87,40 @@ fn write_traffic(page: &mut String, traffic: &Traffic) -> std::fmt::Result {
         )?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::scenarios::Scenario;
+    use super::*;
+
+    fn system(has_recovered: bool) -> SystemResult {
+        let unavailable = Duration::from_millis(if has_recovered { 1300 } else { 29_000 });
+        let region =
+            RegionResult { unavailable, has_recovered, writes: 1, reads: 1, ..Default::default() };
+        SystemResult { elections: 1, regions: vec![region] }
+    }
+
+    #[test]
+    fn a_failure_of_etcd_is_reported_and_only_one_of_muster_fails_the_test() {
+        let result = |muster, etcd| ScenarioResult {
+            scenario: Scenario::Partition,
+            muster,
+            etcd: Some(etcd),
+            traffic: None,
+        };
+        let results = [
+            result(system(true), Ok(system(false))),
+            result(system(true), Err("no leader".into())),
+        ];
+        assert!(results.iter().all(ScenarioResult::is_correct));
+        let page = render(&Layout::new(3, &[1; 3]).unwrap(), &results);
+        for cells in ["| Muster | 1.3 |", "| etcd | >29 |", "| etcd | failed: no leader |"] {
+            assert!(page.contains(cells), "{page}");
+        }
+
+        assert!(!result(system(false), Ok(system(true))).is_correct());
+    }
 }

@@ -9,12 +9,11 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tokio::time::{Instant, sleep};
 
-use super::groups::{Groups, HOME, leadership, retry};
+use super::groups::{ETCD_TIMEOUT, Groups, HOME, RECOVERY_TIMEOUT};
 use super::network::Condition;
-use super::workload::{RegionResult, Workload};
+use super::observation::{MARGIN, Observation, SystemResult};
+use super::workload::Workload;
 
-/// The time with clients before and after a fault.
-const MARGIN: Duration = Duration::from_secs(1);
 const FAULT: Duration = Duration::from_secs(8);
 const IDLE: Duration = Duration::from_secs(5);
 /// The time within which a replica behind a silent relay must serve again.
@@ -35,16 +34,10 @@ pub(super) enum Scenario {
 
 pub(super) struct ScenarioResult {
     pub(super) scenario: Scenario,
-    /// Muster first.
-    pub(super) systems: Vec<SystemResult>,
+    pub(super) muster: SystemResult,
+    /// `None` without a comparison. An error says why etcd has no figures, and does not fail the test.
+    pub(super) etcd: Option<Result<SystemResult, String>>,
     pub(super) traffic: Option<Traffic>,
-}
-
-pub(super) struct SystemResult {
-    pub(super) name: &'static str,
-    /// By how much the Raft term increased.
-    pub(super) elections: u64,
-    pub(super) regions: Vec<RegionResult>,
 }
 
 /// The bytes per second that each replica of Muster sends to other regions.
@@ -59,11 +52,12 @@ pub(super) struct Traffic {
 impl ScenarioResult {
     /// Whether Muster has kept its guarantees, and each region has tested them.
     pub(super) fn is_correct(&self) -> bool {
-        let mut regions = self.systems.iter().take(1).flat_map(|muster| &muster.regions);
-        regions.all(|it| {
-            let is_in_time = !self.scenario.needs_relays() || it.unavailable <= RECONNECT_TIME_MAX;
-            is_in_time && it.lost_writes + it.stale_reads == 0 && it.writes.min(it.reads) > 0
-        })
+        self.muster.has_recovered()
+            && self.muster.regions.iter().all(|it| {
+                let is_in_time =
+                    !self.scenario.needs_relays() || it.unavailable <= RECONNECT_TIME_MAX;
+                is_in_time && it.lost_writes + it.stale_reads == 0 && it.writes.min(it.reads) > 0
+            })
     }
 }
 
@@ -87,35 +81,35 @@ impl Scenario {
     }
 
     pub(super) async fn play(self, groups: &mut Groups) -> Result<ScenarioResult, String> {
-        groups.settle().await?;
+        let leader = groups.settle_muster().await?;
         let traffic =
             if self == Scenario::None { Some(measure_traffic(groups).await) } else { None };
 
-        let mut running = Vec::new();
-        for (name, stores) in groups.systems() {
-            let before = retry("a leader", async || leadership(&stores).await).await?;
-            running.push((name, before, Workload::start(&groups.network.layout, &stores), stores));
+        let layout = groups.network.layout;
+        let mut etcd = None;
+        if let Some(stores) = groups.etcd_stores() {
+            etcd = Some(match groups.settle_etcd(leader).await {
+                Ok(()) => Observation::start(&layout, stores, ETCD_TIMEOUT).await,
+                Err(why) => Err(why),
+            });
         }
+        let muster = Observation::start(&layout, groups.muster_stores(), RECOVERY_TIMEOUT).await?;
         sleep(MARGIN).await;
 
-        self.inject(groups, running.first().map_or(0, |(_, (_, leader), ..)| *leader)).await?;
+        self.inject(groups, leader).await?;
         let ended = Instant::now();
-        retry("heartbeats in all regions", async || {
-            running.iter().all(|(_, _, workload, _)| workload.is_served_since(ended)).then_some(())
-        })
-        .await?;
-        sleep(MARGIN).await;
+        let finish_etcd = async {
+            Some(match etcd? {
+                Ok(observation) => observation.finish(ended).await,
+                Err(why) => Err(why),
+            })
+        };
+        let (muster, etcd) = tokio::join!(muster.finish(ended), finish_etcd);
 
-        let mut systems = Vec::new();
-        for (name, (term_before, _), mut workload, stores) in running {
-            let stopped = workload.stop().await;
-            let keys =
-                retry("all keys", async || stores.first()?.clone().keys().await.ok()).await?;
-            let (term, _) = retry("a leader", async || leadership(&stores).await).await?;
-            let regions = workload.results(stopped, &keys);
-            systems.push(SystemResult { name, elections: term - term_before, regions });
+        if etcd.as_ref().is_some_and(|etcd| !etcd.as_ref().is_ok_and(SystemResult::has_recovered)) {
+            groups.restart_etcd().await?;
         }
-        Ok(ScenarioResult { scenario: self, systems, traffic })
+        Ok(ScenarioResult { scenario: self, muster: muster?, etcd, traffic })
     }
 
     async fn inject(self, groups: &mut Groups, leader: usize) -> Result<(), String> {
@@ -170,11 +164,11 @@ async fn measure_traffic(groups: &Groups) -> Traffic {
         bytes.map(|(after, before)| after.saturating_sub(before) / IDLE.as_secs()).collect()
     };
     let idle = rates().await;
-    let (_, stores) = groups.systems().swap_remove(0);
+    let stores = groups.muster_stores();
     let mut workload = Workload::start_heartbeats(&groups.network.layout, &stores);
     let with_heartbeats = rates().await;
     let stopped = workload.stop().await;
-    let results = workload.results(stopped, &BTreeSet::new());
+    let results = workload.results(stopped, stopped, &BTreeSet::new());
     let heartbeats = results.iter().map(|region| region.heartbeats as u64).sum::<u64>();
     let disk_write = measure_disk(&groups.replicas.environment.disk(0)).unwrap_or_default();
     Traffic {

@@ -26,6 +26,8 @@ static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 pub(super) struct RegionResult {
     /// The longest time without an acknowledged heartbeat.
     pub(super) unavailable: Duration,
+    /// Otherwise, the time without a heartbeat had not ended when the clients stopped.
+    pub(super) has_recovered: bool,
     pub(super) median_latency: Duration,
     pub(super) heartbeats: usize,
     pub(super) writes: usize,
@@ -43,6 +45,12 @@ struct Observations {
     keys: Vec<String>,
     reads: usize,
     stale_reads: usize,
+}
+
+impl Observations {
+    fn is_served_since(&self, time: Instant) -> bool {
+        self.heartbeats.last().is_some_and(|(at, took)| *at - *took > time)
+    }
 }
 
 struct RegionClient {
@@ -155,8 +163,7 @@ impl Workload {
 
     /// Whether each region has had an acknowledged heartbeat after `time`.
     pub(super) fn is_served_since(&self, time: Instant) -> bool {
-        let last = |client: &RegionClient| lock(&client.observed).heartbeats.last().copied();
-        self.clients.iter().all(|client| last(client).is_some_and(|(at, took)| at - took > time))
+        self.clients.iter().all(|client| lock(&client.observed).is_served_since(time))
     }
 
     /// Stops the clients; returns when that was.
@@ -165,8 +172,13 @@ impl Workload {
         Instant::now()
     }
 
-    /// The result of each region. `keys` were read after the clients had `stopped`.
-    pub(super) fn results(&self, stopped: Instant, keys: &BTreeSet<String>) -> Vec<RegionResult> {
+    /// The result of each region, after a fault that has `ended`. `keys` were read after the clients had `stopped`.
+    pub(super) fn results(
+        &self,
+        ended: Instant,
+        stopped: Instant,
+        keys: &BTreeSet<String>,
+    ) -> Vec<RegionResult> {
         let result = |client: &Arc<RegionClient>| {
             let observed = lock(&client.observed);
             let times = observed.heartbeats.iter().map(|(at, _)| *at);
@@ -177,6 +189,7 @@ impl Workload {
             latencies.sort_unstable();
             RegionResult {
                 unavailable: gaps.max().unwrap_or_default(),
+                has_recovered: observed.is_served_since(ended),
                 median_latency: latencies.get(latencies.len() / 2).copied().unwrap_or_default(),
                 heartbeats: latencies.len(),
                 writes: observed.keys.len(),
