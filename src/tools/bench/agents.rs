@@ -22,6 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::load::{Load, Measurement};
+use super::organization::Organization;
 use super::session::read_token;
 use super::simulated_agent::SimulatedAgent;
 
@@ -45,6 +46,10 @@ pub(crate) struct Agents {
     /// File with a token that has clusterAdmin.
     #[arg(long, env = "MUSTER_BENCH_TOKEN_FILE", value_name = "FILE")]
     token_file: PathBuf,
+    /// Also create this many users in teams, a policy for each team, and an access report with 200 role bindings
+    /// for each cluster. They are not deleted.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    users: Option<u64>,
 }
 
 impl Agents {
@@ -52,7 +57,12 @@ impl Agents {
         let token = read_token(&self.token_file)?;
         let count = self.load.clients;
         let channels = self.load.targets.channels(self.load.targets.addresses.len()).await?;
-        let agents = SimulatedAgent::enroll(count, &channels, &token).await?;
+        let organization = self.users.map(Organization::new);
+        let agents =
+            SimulatedAgent::enroll(count, organization.as_ref(), &channels, &token).await?;
+        if let Some(organization) = organization {
+            organization.create(&agents, &channels, &token).await?;
+        }
         output::write_stderr_line(&format!("enrolled {count} clusters"));
 
         let links = self.links().await?;

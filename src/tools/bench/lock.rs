@@ -45,7 +45,7 @@ impl Lock {
         let (user, _) = watch::channel(String::new());
         let (confirmations, mut confirmed) = mpsc::channel(CONFIRMATIONS_MAX);
         let mut agents = JoinSet::new();
-        let enrolled = SimulatedAgent::enroll(count, &channels, &token).await?;
+        let enrolled = SimulatedAgent::enroll(count, None, &channels, &token).await?;
         for (agent, channel) in enrolled.into_iter().zip(channels.iter().cloned().cycle()) {
             agents.spawn(run_agent(agent, channel, user.subscribe(), confirmations.clone()));
         }

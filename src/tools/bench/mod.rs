@@ -16,6 +16,7 @@ mod heartbeat;
 mod load;
 mod lock;
 mod login;
+mod organization;
 mod reconnect;
 mod session;
 mod simulated_agent;

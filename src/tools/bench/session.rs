@@ -30,7 +30,7 @@ use super::load::{Load, LoadClient, Measurement, in_parallel};
 
 const REQUESTS_IN_FLIGHT: usize = 512;
 /// The lifetime of the permanent tokens. The server deletes them after their expiration.
-const TOKEN_LIFETIME: Duration = Duration::from_hours(24);
+pub(super) const TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 /// The maximum time to restore one token, from which the lifetime of the short-lived ones follows.
 const RESTORE_TIME_MAX: Duration = Duration::from_millis(1);
 

@@ -13,6 +13,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 
 use super::load::in_parallel;
+use super::organization::Organization;
 use super::session::{request_failure, signed};
 
 const ENROLLMENTS_IN_FLIGHT: usize = 64;
@@ -33,6 +34,7 @@ impl SimulatedAgent {
     /// Enrolls new clusters, and returns their agents.
     pub(super) async fn enroll(
         count: u32,
+        organization: Option<&Organization>,
         channels: &[Channel],
         token: &MetadataValue<Ascii>,
     ) -> Result<Vec<SimulatedAgent>, Failure> {
@@ -45,6 +47,10 @@ impl SimulatedAgent {
                 id: id(number),
                 address: "grpc://localhost:30650".to_owned(),
                 agent_secret: secret.clone(),
+                labels: organization
+                    .iter()
+                    .map(|organization| organization.label(number))
+                    .collect(),
                 ..EnrollRequest::default()
             };
             let request = signed(request, token);

@@ -67,6 +67,26 @@ async fn simulated_agents_send_heartbeats_and_confirm_locks() {
 }
 
 #[tokio::test]
+async fn simulated_teams_have_policies_and_their_clusters_have_access_reports() {
+    let replicas = start_with_auth(1).await;
+    let token = replicas.folder().join("bench.token");
+    fs::write(&token, ROOT_TOKEN).unwrap();
+    let (token, target) = (token.display(), replicas.pachd_address(0));
+    let cli = Cli::connected(&target);
+    cli.ok_with(&words("auth use-auth-token --enterprise"), ROOT_TOKEN);
+    cli.ok(&words(&format!(
+        "bench agents --users=80 --seconds=2 --clients=2 --warm-up=0 --token-file={token} --target={target}"
+    )));
+
+    // The command calls the reports incomplete, because no real agent keeps them current.
+    let report = cli.run(&words("access list --all -o csv"));
+    assert_eq!(report.out.matches(",repoWriter,").count(), 2 * 200, "{}", report.err);
+    let policy = cli.ok(&words("policy describe bench-team-1"));
+    let clusters: Vec<_> = policy.split_whitespace().filter(|word| word.len() > 32).collect();
+    assert!(matches!(clusters[..], [only] if only.ends_with("-1")), "{policy}");
+}
+
+#[tokio::test]
 async fn failed_heartbeats_and_lost_connections_are_reported() {
     // After a stall, all clusters may have connected before the kill.
     let (exit, output) = wait::until_ok("a kill while clusters still connect", || async {

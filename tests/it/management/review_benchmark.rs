@@ -1,4 +1,7 @@
-//! What the reports on access cost. `docs/internals/performance.md` has the command and the figures.
+//! A benchmark of what the reports on access cost: their upload, the CSV export and the page "Your clusters",
+//! each with the latency of heartbeats meanwhile. Three replicas have 300 clusters with 200 or 2,000 bindings each.
+//!
+//! Run it with `cargo test --release --test it -- --ignored --nocapture cost_of_the_reports_on_access`.
 
 use std::fs;
 use std::sync::Arc;
