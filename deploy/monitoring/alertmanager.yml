@@ -42,22 +42,23 @@ route:
 receivers:
   - name: none
   # Keep the services that you use. Alertmanager's default title starts with the ID of the page, so each of them
-  # gets the summary of the first alert instead, which names the problem and the cluster.
+  # gets the summary of the first alert instead, which names the problem and the cluster. An alert of other
+  # rules may have no summary, and then gives its name.
   - name: operators
     slack_configs:
       - api_url: http://receiver.example/slack
         send_resolved: true
-        title: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'
+        title: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'
     email_configs:
       - to: operators@corp.example
         from: alertmanager@corp.example
         smarthost: mail.example:587
         send_resolved: true
         headers:
-          Subject: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'
+          Subject: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'
     pagerduty_configs:
       - routing_key: replace-with-your-key
         # Delete this line to reach PagerDuty itself.
         url: http://receiver.example/pagerduty
         severity: '{{ .CommonLabels.severity }}'
-        description: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ (index (or .Alerts.Firing .Alerts) 0).Annotations.summary }}'
+        description: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'

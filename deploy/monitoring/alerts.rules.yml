@@ -110,7 +110,7 @@ groups:
           summary: A replica reports a problem
           description: >-
             {{ $labels.instance }} reports the problem {{ $labels.problem }}.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
+          runbook_url: https://git.example/muster/docs/runbooks/problems.md#{{ $labels.problem }}
       - alert: MusterReplicaProblem
         expr: muster:replica_problems:critical
         for: 2m
@@ -119,7 +119,7 @@ groups:
           summary: A replica reports a critical problem
           description: >-
             {{ $labels.instance }} reports the problem {{ $labels.problem }}.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
+          runbook_url: https://git.example/muster/docs/runbooks/problems.md#{{ $labels.problem }}
       # The incident also lasts while Prometheus cannot reach that replica.
       - alert: MusterReplicaProblem
         expr: >-

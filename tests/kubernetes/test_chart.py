@@ -107,9 +107,19 @@ def test_monitoring_is_that_of_deploy_monitoring():
     objects, folder = rendered("monitoring"), ROOT / "deploy/monitoring"
     text = "".join((folder / f"{name}.rules.yml").read_text().split("groups:\n")[1] for name in ("recording", "alerts"))
     text = text.replace("https://git.example/muster/docs/runbooks.md", "https://wiki.example/muster.md")
+    problem = "https://git.example/muster/docs/runbooks/problems.md#{{ $labels.problem }}"
+    text = text.replace(problem, "https://wiki.example/muster.md#musterreplicaproblem")
     assert objects["PrometheusRule/muster"]["spec"]["groups"] == load(text)
     dashboards = {key: json.loads(it) for key, it in content(objects["ConfigMap/muster-dashboards"]).items()}
     assert dashboards == {f"muster-{path.name}": json.loads(path.read_text()) for path in folder.glob("*.json")}
+
+
+def test_an_alert_links_to_its_problem_in_a_copy_of_the_manual():
+    rule = {"enabled": True, "runbookURL": "https://muster.example/console/docs/runbooks.md"}
+    objects = render(VALUES["monitoring"] | {"monitoring": {"prometheusRule": rule}})
+    rules = json.dumps(objects["PrometheusRule/muster"])
+    assert "https://muster.example/console/docs/runbooks/problems.md#{{ $labels.problem }}" in rules
+    assert "git.example" not in rules
 
 
 def leaves(values, path=()):

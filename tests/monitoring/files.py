@@ -123,7 +123,10 @@ def main():
     assert alerts == runbook, f"alerts and entries of the runbook differ: {sorted(alerts ^ runbook)}"
     for alert in re.split(r"- alert: ", rules)[1:]:
         name = alert.split()[0]
-        for part in ("summary:", "description:", f"/runbooks.md#{name.lower()}\n"):
+        link = f"/runbooks.md#{name.lower()}\n"
+        if name == "MusterReplicaProblem" and "$labels.problem" in alert:
+            link = "/runbooks/problems.md#{{ $labels.problem }}\n"
+        for part in ("summary:", "description:", link):
             assert part in alert, f"{name} has no {part}"
         assert not ("replaceable:" in alert and "keep_firing_for:" in alert), f"{name} would page after the recovery"
     assert "inhibit_rules" not in (FILES / "alertmanager.yml").read_text(), "an inhibition can hide an end"

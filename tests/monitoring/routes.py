@@ -170,6 +170,11 @@ def titles_start_with_the_problem(manager):
     until("the titles for Slack and PagerDuty", lambda: manager.webhook.titles[-2:] == [summary] * 2)
 
 
+def an_alert_without_a_summary_has_its_name_as_the_title(manager):
+    manager.start(rule("DiskFull"))
+    until("the titles for Slack and PagerDuty", lambda: manager.webhook.titles[-2:] == ["DiskFull"] * 2)
+
+
 def a_relapse_notifies_the_same_page_again(manager):
     outage = own("MusterClusterMissing", "critical", cluster_id="lab", page="01M")
     manager.start(outage)
@@ -229,6 +234,7 @@ def main():
     run(rules_end_and_start_beside_other_alerts, configuration)
     run(one_outage_is_one_page_and_a_further_component_is_another, configuration)
     run(titles_start_with_the_problem, configuration)
+    run(an_alert_without_a_summary_has_its_name_as_the_title, configuration)
     titles = re.findall(r"(?:title|Subject|description): (.*)", configuration)
     assert len(titles) == 3 and len(set(titles)) == 1, titles
     run(a_relapse_notifies_the_same_page_again, configuration)

@@ -31,7 +31,12 @@ async fn every_runbook_opens_without_a_login_or_a_quorum_and_has_no_dead_link() 
     let of_rules = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("runbook_url: https://git.example/muster"));
-    links.extend(of_rules.map(|path| format!("/console{path}")));
+    for path in of_rules {
+        // As Prometheus fills in the label.
+        let paths =
+            ProblemKind::ALL.iter().map(|kind| path.replace("{{ $labels.problem }}", kind.label()));
+        links.extend(paths.map(|path| format!("/console{path}")));
+    }
 
     let reference = Regex::new(r#"<(?:a href|img src)="([^"]*)""#).unwrap();
     let mut pages = BTreeMap::new();

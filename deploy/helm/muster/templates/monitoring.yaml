@@ -34,9 +34,15 @@ spec:
 {{- else if and $.Values.webConsole.enabled (include "muster.loginHost" $) }}
   {{- $runbooks = printf "%s/console/docs/runbooks.md" (include "muster.loginURL" (list $ "" "")) }}
 {{- end }}
+{{- /* The page of problems lies beside the runbooks only in a copy of the manual. */}}
+{{- $exampleProblem := "https://git.example/muster/docs/runbooks/problems.md#{{ $labels.problem }}" }}
+{{- $problem := printf "%s#musterreplicaproblem" $runbooks }}
+{{- if hasSuffix "/docs/runbooks.md" $runbooks }}
+  {{- $problem = printf "%s/problems.md#{{ $labels.problem }}" (trimSuffix ".md" $runbooks) }}
+{{- end }}
 {{- $groups := list }}
 {{- range list "recording" "alerts" }}
-  {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | fromYaml }}
+  {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | replace $exampleProblem $problem | fromYaml }}
   {{- $groups = concat $groups $rules.groups }}
 {{- end }}
 ---
