@@ -72,8 +72,8 @@ pub(super) enum Cell {
 }
 
 impl Row {
-    /// Whether a wide screen shows at most two lines of this cell. A row without a link may be the
-    /// only place that has the whole text.
+    /// Whether a wide screen shows at most two lines of this text. A row without a link may be the
+    /// only place that has the whole text. A state is never shortened, because half of it can mislead.
     fn may_shorten(&self, cell: &Cell) -> bool {
         cell.is_long() && self.cells.iter().any(|it| matches!(it, Cell::Action(..)))
     }
