@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # The setup that the benchmarks source: the binary, a directory, a license key, and functions for three replicas.
-# Builds the profile `dist`, unless MUSTER names a binary. At the exit, the processes in `pids` are killed.
+# Builds the profile `release`, unless MUSTER names a binary. At the exit, the processes in `pids` are killed.
 # shellcheck disable=SC2034 # The benchmarks use these variables.
 
 [[ ${MUSTER:-} != */* ]] || MUSTER=$(realpath "$MUSTER")
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
-muster=${MUSTER:-${CARGO_TARGET_DIR:-target}/dist/muster}
-[[ ${MUSTER:-} ]] || cargo build --profile dist --package muster --bin muster
+muster=${MUSTER:-${CARGO_TARGET_DIR:-target}/release/muster}
+[[ ${MUSTER:-} ]] || cargo build --release --package muster --bin muster
 
 # Data on a real disk: on tmpfs a sync costs nothing.
 umask 077

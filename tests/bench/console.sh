@@ -3,7 +3,7 @@
 # in which about one cluster in a hundred is lost. One replica without auth answers one request at a time.
 #
 # Usage: tests/bench/console.sh [REQUESTS [CLUSTERS …]]
-# Needs curl; builds the profile `dist` (or uses MUSTER=path).
+# Needs curl; builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"

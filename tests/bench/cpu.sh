@@ -3,7 +3,7 @@
 # Each round starts a new group of each release, and both get their load from the same client.
 #
 # Usage: tests/bench/cpu.sh PREVIOUS-BINARY [ROUNDS [SECONDS]]
-# Needs curl; builds the profile `dist` (or uses MUSTER=path). Build the previous release with the same profile.
+# Needs curl; builds the profile `release` (or uses MUSTER=path). Build the previous release with the same profile.
 set -euo pipefail
 previous=$(realpath "${1:?usage: tests/bench/cpu.sh PREVIOUS-BINARY [ROUNDS [SECONDS]]}")
 # shellcheck source=tests/bench/measure.sh

@@ -8,7 +8,7 @@
 #        tests/bench/etcd.sh --kill [ROUNDS]
 #          kills the leaders of both in turn with 16 clients, and prints the longest time without a response
 # The leader is the first target, so that a single client sends no request to a follower.
-# Needs etcd (in PATH, or ETCD=path; the published figures use 3.7), curl and python3; builds the profile `dist` (or uses MUSTER=path).
+# Needs etcd (in PATH, or ETCD=path; the published figures use 3.7), curl and python3; builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 etcd=${ETCD:-$(command -v etcd || true)}
 [[ -n $etcd ]] || { echo "no etcd found: install etcd-server or set ETCD" >&2; exit 2; }

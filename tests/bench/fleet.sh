@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Measures what each of three replicas needs for a managed fleet: memory, the share of a processor, log entries,
 # traffic between the replicas, and disk writes, which it extrapolates to a day. The agents are simulated, and all connections use TLS.
+# For each 300 clusters there are 2,000 users, with their policies and access reports.
 # Nothing else should write to the disk of target/ (or of BENCH_DIR=path).
 #
 # Usage: tests/bench/fleet.sh [CLUSTERS [SECONDS]]
+# The limit of open files must exceed CLUSTERS.
 # SECONDS should be a multiple of the heartbeat interval: a minute, or a second for each 50 clusters if that is longer.
-# Needs curl; builds the profile `dist` (or uses MUSTER=path).
+# Needs curl; builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"
@@ -15,10 +17,8 @@ clusters=${1:-300} seconds=${2:-600}
 warm_up=$((clusters / 50 > 60 ? clusters / 50 : 60))
 # The last agents need this long for their first reports.
 settling=10
-# Each agent needs an open file, and a process has a limit on those.
-agents_per_process=10000
-# The processes finish their enrollments some seconds apart, and all must run until the measurement ends.
-overlap=10
+# The agents must run until the measurement has ended.
+overlap=3
 
 # cpu_ticks N
 cpu_ticks() {
@@ -44,18 +44,10 @@ wait_ready
 
 agents=("$muster" bench agents --token-file "$work/token" --ca "$ca" --target "${targets[@]/#/grpcs://}")
 retry "${agents[@]}" --clients 1 --warm-up 0 --seconds 1
-loads=()
-for ((remaining = clusters; remaining > 0; remaining -= agents_per_process)); do
-  count=$((remaining < agents_per_process ? remaining : agents_per_process))
-  load=load${#loads[@]}
-  "${agents[@]}" --clients "$count" --connections "$count" --warm-up "$warm_up" \
-    --seconds "$((settling + seconds + overlap))" >"$work/$load.log" 2>&1 &
-  pids[$load]=$!
-  loads+=("$load")
-done
-for load in "${loads[@]}"; do
-  wait_for "$load" grep -qs '^enrolled' "$work/$load.log"
-done
+"${agents[@]}" --json --clients "$clusters" --connections "$clusters" --users "$((clusters * 2000 / 300))" \
+  --warm-up "$warm_up" --seconds "$((settling + seconds + overlap))" >"$work/load.log" 2>&1 &
+pids[load]=$!
+wait_for load grep -qs '^enrolled' "$work/load.log"
 
 sleep "$((warm_up + settling))"
 for n in 0 1 2; do before[n]=$(cpu_ticks "$n"); done
@@ -74,9 +66,7 @@ echo "the replicas send each other $((($(sent_bytes) - sent_before) / seconds)) 
 echo "the log grows by $((($(metric 0 muster_raft_applied_index) - entries_before) * 60 / seconds)) entries a minute"
 
 result=0
-for load in "${loads[@]}"; do
-  wait "${pids[$load]}" || result=$?
-  unset "pids[$load]"
-  cat "$work/$load.log"
-done
+wait "${pids[load]}" || result=$?
+unset 'pids[load]'
+cat "$work/load.log"
 exit "$result"

@@ -3,7 +3,7 @@
 # Each agent has a connection of its own, and confirms without asking a pachd.
 #
 # Usage: tests/bench/lock.sh [AGENTS [SECONDS]]
-# Builds the profile `dist` (or uses MUSTER=path).
+# Builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"
@@ -14,4 +14,4 @@ start_with_auth
 
 run() { "$muster" bench lock --token-file "$work/token" --target "${targets[@]}" "$@"; }
 retry run --clients 1 --seconds 1
-run --clients "$agents" --connections "$agents" --seconds "$seconds"
+run --json --clients "$agents" --connections "$agents" --seconds "$seconds"

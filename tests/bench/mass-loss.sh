@@ -6,7 +6,7 @@
 # Usage: tests/bench/mass-loss.sh [CLUSTERS [CRITICAL [GRACE_SECONDS]]]
 # A cluster is LOST after 10 grace periods. With the default of 60 seconds, a run takes 12 minutes. A shorter
 # period also shortens the times of notifications.
-# Needs curl and python3; builds the profile `dist` (or uses MUSTER=path).
+# Needs curl and python3; builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"

@@ -9,7 +9,7 @@
 #
 # Usage: tests/bench/reconnect.sh [CLUSTERS [SECONDS [HOLD_SECONDS]]]
 # The default time for which the connections are kept includes a keepalive ping of the replicas.
-# Needs curl; builds the profile `dist` (or uses MUSTER=path).
+# Needs curl; builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"

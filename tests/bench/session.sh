@@ -4,7 +4,7 @@
 # Prints the ratios, the memory per token, and the effect of deleting expired tokens on other requests.
 #
 # Usage: tests/bench/session.sh [TOKENS [BINDINGS [CLIENTS [SECONDS [ROUNDS [EXPIRING]]]]]]
-# Builds the profile `dist` (or uses MUSTER=path).
+# Builds the profile `release` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"

@@ -26,7 +26,9 @@ const REQUESTS_IN_FLIGHT: usize = 64;
 
 /// Measure logins and refreshes at the built-in identity provider. A login or refresh needs two RS256
 /// signatures, so their rates are compared with the rate at which this machine can sign. Creates
-/// OIDC clients named `bench-…`, and deletes them unless it is interrupted.
+/// OIDC clients named `bench-…`, and deletes them unless it is interrupted. Use at most 10 clients:
+/// the connector has one user, whose 21st browser session ends the oldest, so more clients make
+/// each other's requests fail.
 #[derive(Debug, Args)]
 pub(crate) struct Login {
     #[command(flatten)]
