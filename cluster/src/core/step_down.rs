@@ -45,8 +45,14 @@ impl Core {
         self.note_late_responses();
 
         if self.has_lost_quorum() {
+            tracing::warn!(term, "stepping down as leader: no majority of the voters responds");
             self.node.raft.become_follower(term, INVALID_ID);
         } else if self.is_stuck() {
+            tracing::warn!(
+                term,
+                "stepping down as leader: a majority of the voters responds, but does not acknowledge \
+                 new log entries"
+            );
             // With the longest log, this replica would win the next election.
             self.abstains_until = self.ticks + ABSTENTION_TIMEOUTS * self.election_ticks();
             self.node.raft.become_follower(term, INVALID_ID);
