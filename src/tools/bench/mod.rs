@@ -161,10 +161,18 @@ fn report_ratios(
     lines.push(String::new());
 
     output::data(&lines.join("\n"))?;
-    if parts.iter().any(|(_, part)| part.latencies.is_empty()) {
-        return Err(Failure::new("no request succeeded"));
+    parts.iter().try_for_each(|(_, part)| require_responses(part))
+}
+
+fn require_responses(measured: &Measurement) -> Result<(), Failure> {
+    if !measured.latencies.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    if measured.errors.is_empty() {
+        let failure = Failure::new("no request both started and ended during the measurement");
+        return Err(failure.hint("measure for longer with --seconds"));
+    }
+    Err(Failure::new("no request succeeded"))
 }
 
 #[derive(Serialize)]
@@ -235,7 +243,7 @@ fn report(
     };
 
     output::data(&text)?;
-    if latencies.is_empty() { Err(Failure::new("no request succeeded")) } else { Ok(()) }
+    require_responses(measured)
 }
 
 fn millis(latency: Duration) -> f64 {
