@@ -2,12 +2,12 @@
 
 use muster_log::{DowntimeCause, FleetEventKind as Kind};
 use muster_replica::health::{ProblemKind, RecordedProblem};
-use muster_state::LogTime;
 use muster_state::events::{Certificate, Details, Event, OutageStage};
 use muster_state::fleet::health::conditions;
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::{self, event_sentence, silent_sender_note};
 use muster_state::texts::format_seconds;
+use muster_state::{LogTime, State};
 use muster_types::component::Component;
 
 use crate::runbook::Runbook;
@@ -77,7 +77,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
-    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
+    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or repair the network to its peer address if it is running. If its host is lost, replace it before another one fails."),
     (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Follow the advice in the problem description, then check muster replica list."),
     (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster connector list, and repair the connector or its identity \
@@ -210,13 +210,18 @@ impl ProblemDescription {
         format!("{} Runbook: \"{}\".", self.advice, self.runbook.title())
     }
 
-    /// Whether the incident is only open because its cluster is not stable yet.
-    pub fn works_again(incident: &Incident) -> bool {
-        incident.is_open() && incident.is_about_cluster() && incident.calm_since.is_some()
+    /// Whether the incident is only open because its cluster, replica or region is not stable yet.
+    pub fn works_again(incident: &Incident, state: &State) -> bool {
+        cluster_works_again(incident) || state.monitoring().responds_again(incident)
     }
 
     /// Describes the current problem of an incident.
-    pub fn current_sentence(incident: &Incident, now: LogTime) -> String {
+    pub fn current_sentence(incident: &Incident, state: &State, now: LogTime) -> String {
+        if state.monitoring().responds_again(incident) {
+            return "the leader gets responses again, and the incident stays open until the link is \
+                    stable"
+                .to_owned();
+        }
         ProblemDescription::sentence(incident, incident.current_problem(), now)
     }
 
@@ -224,7 +229,7 @@ impl ProblemDescription {
     /// the silence until `now`, not until the event.
     pub fn sentence(incident: &Incident, problem: &Event, now: LogTime) -> String {
         let cluster = &problem.subject;
-        if ProblemDescription::works_again(incident) {
+        if cluster_works_again(incident) {
             let last = problem.details.reported_problem().unwrap_or("no heartbeats");
             return format!(
                 "cluster {cluster} works again, and the incident stays open until it is stable; the \
@@ -264,6 +269,10 @@ impl ProblemDescription {
             id => format!("{advice} Details: muster incident describe {id}"),
         }
     }
+}
+
+fn cluster_works_again(incident: &Incident) -> bool {
+    incident.is_open() && incident.is_about_cluster() && incident.calm_since.is_some()
 }
 
 /// The component that an event about an outage blames.

@@ -170,7 +170,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
     let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));
     let of_incidents = others.take(FINDINGS_MAX).map(|incident| DoctorFinding {
         severity: severity_name(incident.severity()).to_owned(),
-        text: with_title(incident, &ProblemDescription::current_sentence(incident, *now)),
+        text: with_title(incident, &ProblemDescription::current_sentence(incident, state, *now)),
         remedy: ProblemDescription::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
         added_in: String::new(),

@@ -141,12 +141,12 @@ pub(super) fn min_severity(name: &str) -> Result<Severity, Status> {
 }
 
 /// The key by which the list is sorted. The key is also the token of the page after the incident.
-fn position(incident: &Incident) -> String {
+fn position(incident: &Incident, state: &State) -> String {
     let end = incident.resolution().map_or(0, |end| u64::MAX - end.time.as_micros());
     let mut position = format!(
         "{}{}{}{end:016x}{}{}{:016x}{:016x}",
         u8::from(!incident.is_open()),
-        u8::from(ProblemDescription::works_again(incident)),
+        u8::from(ProblemDescription::works_again(incident, state)),
         i32::from(Severity::Critical) - i32::from(incident.severity()),
         u8::from(incident.is_about_cluster()),
         u8::from(incident.acknowledgement().is_some()),
@@ -168,7 +168,7 @@ fn most_severe(
     request: &ListIncidentsRequest,
     now: LogTime,
 ) -> ListIncidentsResponse {
-    let incidents = incidents.map(|it| (position(&it), it));
+    let incidents = incidents.map(|it| (position(&it, state), it));
     let mut incidents: Vec<_> = incidents.filter(|(at, _)| *at > request.page_token).collect();
     incidents.sort_by(|(one, _), (other, _)| one.cmp(other));
 
@@ -232,9 +232,9 @@ fn incident_message(
         problem: problem.title.to_owned(),
         severity: severity_name(incident.severity()).to_owned(),
         subject: incident.subject.clone(),
-        message: ProblemDescription::current_sentence(incident, now),
+        message: ProblemDescription::current_sentence(incident, state, now),
         merged: incident.merged,
-        works_again: ProblemDescription::works_again(incident),
+        works_again: ProblemDescription::works_again(incident, state),
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
         finding_name: finding_names(state, incident),
         next_step: problem.advice_with_runbook(),

@@ -45,10 +45,12 @@ fn own_title(incident: &Incident) -> Option<&String> {
 
 fn problem_text(incident: &Incident) -> String {
     let problem = title_for_people(&incident.problem);
-    if incident.works_again {
-        return format!("works again (was {problem})");
+    match own_title(incident) {
+        Some(title) if incident.works_again => format!("works again (was: {title})"),
+        Some(title) => title.clone(),
+        None if incident.works_again => format!("works again (was {problem})"),
+        None => problem.to_owned(),
     }
-    own_title(incident).map_or(problem, String::as_str).to_owned()
 }
 
 fn lasted_ms(incident: &Incident) -> Option<u64> {

@@ -19,6 +19,21 @@ impl Monitoring {
     pub fn members(&self) -> &[GroupMemberState] {
         &self.members
     }
+
+    /// Whether the incident of an unreachable replica or a disconnected region is only open because
+    /// the link is not steady yet.
+    pub fn responds_again(&self, incident: &Incident) -> bool {
+        let mut responding = self.members.iter().filter(|member| !member.unreachable);
+        if !incident.is_open() {
+            false
+        } else if incident.kind == IncidentKind::ReplicaUnreachable {
+            responding.any(|member| member.name == incident.subject)
+        } else if incident.kind == IncidentKind::RegionDisconnected {
+            responding.any(|member| member.region == incident.subject)
+        } else {
+            false
+        }
+    }
 }
 
 impl Monitor<'_> {

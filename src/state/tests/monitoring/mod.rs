@@ -174,18 +174,18 @@ impl ScriptLine<'_> {
     }
 }
 
-/// `NAME` of an observer, `NAME+` of a voter, `NAME+!` of one that does not respond. `NAME`
-/// may start with `REGION/`.
+/// `NAME` of an observer, `NAME+` of a voter, `NAME+!` of one that does not respond, `NAME+~` of one
+/// whose link is unsteady. `NAME` may start with `REGION/`.
 fn members(text: &str) -> Vec<GroupMemberState> {
     let member = |text: &str| {
         let (region, text) = text.split_once('/').unwrap_or(("", text));
-        let name = text.trim_end_matches(['+', '!']).to_owned();
+        let name = text.trim_end_matches(['+', '!', '~']).to_owned();
         GroupMemberState {
             id: name.clone(),
             name,
             votes: text.contains('+'),
             unreachable: text.contains('!'),
-            unsteady: false,
+            unsteady: text.contains('~'),
             restarting: false,
             region: region.to_owned(),
         }
@@ -400,6 +400,24 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
             475  ClusterLate: cluster far is unknown: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (d)
         "#]],
     );
+}
+
+#[test]
+fn an_open_incident_shows_whether_its_replica_or_region_responds_again() {
+    for (replica_c, subject) in [("us/c", "c"), ("ap/c", "ap")] {
+        let responds_again = |marks: &str| {
+            let script = format!(
+                "1 evaluate members=eu/a+,us/b+,{replica_c}+ as=internal
+                 2 evaluate members=eu/a+,us/b+,{replica_c}+! as=internal
+                 3 evaluate members=eu/a+,us/b+,{replica_c}{marks} as=internal"
+            );
+            let state = monitored(&script, 4).state;
+            let incident = state.open_incidents().find(|it| it.subject == subject).unwrap();
+            state.monitoring().responds_again(&incident)
+        };
+        assert!(responds_again("+~"), "{subject}");
+        assert!(!responds_again("+!"), "{subject}");
+    }
 }
 
 #[test]
