@@ -408,6 +408,7 @@ impl Replica {
         change: impl Future<Output = Result<(), MembershipError>>,
     ) -> Result<(), MembershipError> {
         let left = deadline.saturating_duration_since(Instant::now());
+        // The other half of the caller's time is for the change itself.
         let delay = (*self.drain_delay.borrow()).min(left / 2);
         if !self.group.would_reject(command) && self.group.notify_leaving(ids, left) {
             tokio::time::sleep(delay).await;

@@ -340,7 +340,8 @@ pub const ID_TOKEN_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 pub const RETIRED_KEY_RETENTION: Duration =
     ID_TOKEN_LIFETIME_MAX.saturating_add(Duration::from_hours(24));
 
-/// Retired keys: usually one or two; more only if the clock jumps.
+/// Retired keys: usually one or two; more only if the clock jumps. Muster itself also uses the withdrawn
+/// ones, to verify access tokens and the ID token of a logout.
 pub const KEYS_RETIRED_MAX: usize = 16;
 
 /// A cluster whose clock is behind accepts an ID token this long after its expiry.
