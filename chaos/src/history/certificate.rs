@@ -53,12 +53,16 @@ struct ReplayStep {
     group: usize,
     /// Completed members of the next group. The order within an entry is unknown.
     done: Vec<usize>,
-    /// Completed operations without a known position.
+    /// Completed operations without a known position, sorted.
     placed: Vec<usize>,
     state: KeyState,
 }
 
 impl ReplayStep {
+    fn has_placed(&self, at: usize) -> bool {
+        self.placed.binary_search(&at).is_ok()
+    }
+
     /// Completes one more of the `members` of the next group.
     fn with_completed(&self, at: usize, members: usize, state: KeyState) -> ReplayStep {
         let mut further = ReplayStep { state, ..self.clone() };
@@ -128,7 +132,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
         let index = next.map_or(u64::MAX, |((index, _), _)| *index);
         let Some((_, members)) = next else {
             let all = (0..loose.len()).all(|at| {
-                step.placed.contains(&at) || !loose.get(at).is_some_and(|it| it.0.is_certain())
+                step.has_placed(at) || !loose.get(at).is_some_and(|it| it.0.is_certain())
             });
             if all {
                 return KeyResult::Valid;
@@ -146,7 +150,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
 
         // An operation whose window has passed must be placed before the next group.
         let missed = loose.iter().enumerate().any(|(at, (event, _, upto))| {
-            event.is_certain() && *upto < index && !step.placed.contains(&at)
+            event.is_certain() && *upto < index && !step.has_placed(at)
         });
         let free = members.iter().enumerate().find_map(|(at, event)| {
             let fits = !missed && !step.done.contains(&at) && event.has_no_effect();
@@ -233,7 +237,7 @@ fn place_unpositioned(
     open: &mut Vec<ReplayStep>,
 ) {
     for (at, (event, after, _)) in loose.iter().enumerate() {
-        if *after >= index || step.placed.contains(&at) {
+        if *after >= index || step.has_placed(at) {
             continue;
         }
         let Some(state) = step.state.after(&event.action, event.outcome) else { continue };

@@ -63,7 +63,8 @@ impl OtherFault {
             OtherFault::Killed(at) => replicas.start(at),
             OtherFault::Stopped(at) => replicas.signal(at, "CONT"),
             OtherFault::PacketLoss => {
-                (0..replicas.len()).for_each(|at| remove_packet_filter(replicas, at));
+                // The group may have shrunk since the fault started.
+                (0..replicas.capacity()).for_each(|at| remove_packet_filter(replicas, at));
                 Ok(())
             }
         }
