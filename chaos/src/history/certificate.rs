@@ -17,6 +17,25 @@ pub(super) enum KeyResult {
     Undecided,
 }
 
+/// Which writes of unknown outcome a checker tries at a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnknownWrites {
+    /// Only this many that have started last. Such a write nearly always takes effect soon or never, and
+    /// a long history has too many for trying all their combinations.
+    Recent(usize),
+    All,
+}
+
+impl UnknownWrites {
+    /// How many of the earliest ones are left out, if `started` ones could take effect.
+    pub(super) fn omitted(self, started: usize) -> usize {
+        match self {
+            UnknownWrites::Recent(count) => started.saturating_sub(count),
+            UnknownWrites::All => 0,
+        }
+    }
+}
+
 /// What would explain a response that differs from the replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureCause {
@@ -101,7 +120,7 @@ impl VisitedReplaySteps {
 }
 
 /// LIN-2 for one key.
-pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
+pub(super) fn replay(events: &[KeyEvent], unknown: UnknownWrites, budget: usize) -> KeyResult {
     let mut groups: BTreeMap<(u64, bool), Vec<&KeyEvent>> = BTreeMap::new();
     let mut loose: Vec<(&KeyEvent, u64, u64)> = Vec::new();
     for event in events {
@@ -137,7 +156,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
             if all {
                 return KeyResult::Valid;
             }
-            place_unpositioned(&step, &loose, index, &mut open);
+            place_unpositioned(&step, &loose, index, unknown, &mut open);
             continue;
         };
 
@@ -165,7 +184,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
             continue;
         }
 
-        place_unpositioned(&step, &loose, index, &mut open);
+        place_unpositioned(&step, &loose, index, unknown, &mut open);
         if missed {
             continue;
         }
@@ -199,7 +218,9 @@ pub(super) fn find_cause(events: &[KeyEvent], line: usize, budget: usize) -> Fai
         .take(MAX_SUSPECTS)
         .collect();
 
-    let explains = |events: &[KeyEvent]| replay(events, budget / MAX_SUSPECTS) == KeyResult::Valid;
+    let explains = |events: &[KeyEvent]| {
+        replay(events, UnknownWrites::All, budget / MAX_SUSPECTS) == KeyResult::Valid
+    };
     let without = |at: &usize| {
         let mut events = upto.clone();
         events.remove(*at);
@@ -234,10 +255,20 @@ fn place_unpositioned(
     step: &ReplayStep,
     loose: &[(&KeyEvent, u64, u64)],
     index: u64,
+    unknown: UnknownWrites,
     open: &mut Vec<ReplayStep>,
 ) {
-    for (at, (event, after, _)) in loose.iter().enumerate() {
-        if *after >= index || step.has_placed(at) {
+    let started = loose.iter().enumerate().filter(|(_, (_, after, _))| *after < index);
+    let is_unknown_write = |event: &KeyEvent| !event.is_certain() && !event.action.is_read();
+    let unknown_count = started.clone().filter(|(_, (event, ..))| is_unknown_write(event)).count();
+    let mut to_omit = unknown.omitted(unknown_count);
+
+    for (at, (event, ..)) in started {
+        if to_omit > 0 && is_unknown_write(event) {
+            to_omit -= 1;
+            continue;
+        }
+        if step.has_placed(at) {
             continue;
         }
         let Some(state) = step.state.after(&event.action, event.outcome) else { continue };

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use super::certificate::{self, FailureCause, KeyResult};
+use super::certificate::{self, FailureCause, KeyResult, UnknownWrites};
 use super::events::{self, InvalidHistory, KeyEvent};
 use super::{Record, wgl};
 
@@ -125,17 +125,22 @@ impl fmt::Display for HistoryReport {
     }
 }
 
-/// Checks a key without the unobserved writes of unknown outcome first, which is fast. All writes
-/// are included only if this does not explain the responses.
-fn check_observed_first(
+/// Tries the likely explanations first, which is fast: only recent writes of unknown outcome, and only
+/// those that a read has observed. Any order that is found is valid, but only the last attempt, which
+/// omits nothing, can show that there is none.
+fn check_likely_orders_first(
     events: &[KeyEvent],
-    judge: impl Fn(&[KeyEvent]) -> KeyResult,
+    judge: impl Fn(&[KeyEvent], UnknownWrites) -> KeyResult,
 ) -> KeyResult {
-    let needed = events.iter().filter(|event| event.is_certain() || event.is_observed(events));
-    match judge(&needed.cloned().collect::<Vec<_>>()) {
-        KeyResult::Valid => KeyResult::Valid,
-        KeyResult::Invalid(_) | KeyResult::Undecided => judge(events),
+    let observed = events.iter().filter(|event| event.is_certain() || event.is_observed(events));
+    let observed: Vec<KeyEvent> = observed.cloned().collect();
+    for count in [4, 8, 16, 32] {
+        let is_valid = |events| judge(events, UnknownWrites::Recent(count)) == KeyResult::Valid;
+        if is_valid(&observed) || is_valid(events) {
+            return KeyResult::Valid;
+        }
     }
+    judge(events, UnknownWrites::All)
 }
 
 /// Checks a history with both checkers, each with at most `budget` steps per key and attempt.
@@ -161,7 +166,9 @@ pub(crate) fn check_history(
 
     for (key, events) in &keys {
         if checked.has_certificate {
-            match check_observed_first(events, |events| certificate::replay(events, budget)) {
+            let replay =
+                |events: &[KeyEvent], unknown| certificate::replay(events, unknown, budget);
+            match check_likely_orders_first(events, replay) {
                 KeyResult::Valid => {}
                 KeyResult::Invalid(line) => {
                     let cause = certificate::find_cause(events, line, budget);
@@ -172,7 +179,9 @@ pub(crate) fn check_history(
                 KeyResult::Undecided => checked.undecided.0.push(key.clone()),
             }
         }
-        match check_observed_first(events, |events| wgl::search(events, budget)) {
+        match check_likely_orders_first(events, |events, unknown| {
+            wgl::search(events, unknown, budget)
+        }) {
             KeyResult::Valid => {}
             KeyResult::Invalid(line) => checked.search_failures.push((key.clone(), line)),
             KeyResult::Undecided => checked.undecided.1.push(key.clone()),

@@ -1,7 +1,7 @@
 //! Compares both checkers with exhaustive searches on small random histories, valid and invalid
 //! ones: their optimizations must not change the result.
 
-use super::certificate::{KeyResult, replay};
+use super::certificate::{KeyResult, UnknownWrites, replay};
 use super::events::{KeyEvent, LogPosition};
 use super::model::{Action, IssuedToken, KeyState};
 use super::wgl::search;
@@ -171,11 +171,21 @@ fn pruning_does_not_change_results() {
         for _ in 0..rng.below(3) {
             mutate(&mut events, &mut rng);
         }
-        let judged = [search(&events, usize::MAX), replay(&events, usize::MAX)];
+        let judged = [
+            search(&events, UnknownWrites::All, usize::MAX),
+            replay(&events, UnknownWrites::All, usize::MAX),
+        ];
         let exists = [
             exists_valid_order(&events, 0, &KeyState::default()),
             exists_valid_replay(&events, 0, &KeyState::default()),
         ];
+        let quickly_judged = [
+            search(&events, UnknownWrites::Recent(1), usize::MAX),
+            replay(&events, UnknownWrites::Recent(1), usize::MAX),
+        ];
+        for (verdict, exists) in quickly_judged.iter().zip(exists) {
+            assert!(exists || *verdict != KeyResult::Valid, "seed {seed}: accepted {events:#?}");
+        }
         for (who, (verdict, exists)) in judged.iter().zip(exists).enumerate() {
             let holds = match verdict {
                 KeyResult::Valid => true,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::certificate::KeyResult;
+use super::certificate::{KeyResult, UnknownWrites};
 use super::events::KeyEvent;
 use super::model::KeyState;
 
@@ -75,7 +75,7 @@ pub(super) fn is_subset(few: &[usize], many: &[usize]) -> bool {
 }
 
 /// Checks the events of one key with at most `budget` steps.
-pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
+pub(super) fn search(events: &[KeyEvent], unknown: UnknownWrites, budget: usize) -> KeyResult {
     let mut ended: Vec<&KeyEvent> =
         events.iter().filter(|event| event.returned != u64::MAX).collect();
     let mut endless: Vec<&KeyEvent> = events
@@ -125,8 +125,9 @@ pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
         }
 
         // The last step added is tried first: operations with a response, the earliest ones first.
-        for (at, event) in endless.iter().enumerate() {
-            if event.invoked > first_return || step.without_response.binary_search(&at).is_ok() {
+        let started = endless.partition_point(|event| event.invoked <= first_return);
+        for (at, event) in endless.iter().enumerate().take(started).skip(unknown.omitted(started)) {
+            if step.without_response.binary_search(&at).is_ok() {
                 continue;
             }
             if let Some(state) = step.state.after(&event.action, event.outcome)

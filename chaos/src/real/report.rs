@@ -84,7 +84,13 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
     )?;
 
     let equal = outcome.digests.iter().all(|one| Some(one) == outcome.digests.first());
-    let equal = if equal && !outcome.digests.is_empty() { "equal" } else { "DIFFERENT" };
+    let equal = if outcome.digests.is_empty() {
+        "not compared"
+    } else if equal {
+        "equal"
+    } else {
+        "DIFFERENT"
+    };
     writeln!(page, "| final states of the replicas | {equal} |")?;
     writeln!(page, "| other errors | {} |", outcome.errors.len())?;
     let verdict = match outcome.result() {
