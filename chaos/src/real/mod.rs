@@ -16,6 +16,7 @@ mod report;
 mod requests;
 mod resources;
 mod restore;
+mod restored_audit_log;
 mod subprocess;
 mod test_run;
 mod volumes;

@@ -21,6 +21,7 @@ use tonic::transport::Endpoint;
 use super::auth::{self, RootConnection};
 use super::environment::path_text;
 use super::replicas::{Replicas, save_snapshot};
+use super::restored_audit_log::AuditLog;
 use super::subprocess::run_program;
 
 /// On the loopback interface: gRPC, probes, peers.
@@ -45,7 +46,14 @@ pub(super) async fn check_restore(replicas: &Replicas, at: usize) -> Result<(), 
     say(&[&muster, "snapshot", "verify", &path_text(&file)])?;
     say(&[&muster, "snapshot", "restore", &path_text(&file), "--data", &path_text(&data)])?;
     let again = save_from_new_group(&muster, &data, &[]).await?;
-    compare_records(&read_records(&file)?, &read_records(Path::new(&again))?)
+
+    let mut saved = read_records(&file)?;
+    let mut restored = read_records(Path::new(&again))?;
+    let saved_audit_log = AuditLog::take_from(&mut saved);
+    AuditLog::take_from(&mut restored)
+        .check_continues(&saved_audit_log)
+        .map_err(|reason| format!("the audit log of the restored group is wrong: {reason}"))?;
+    compare_records(&saved, &restored)
 }
 
 /// At the end of a run: kills all replicas and starts a new group from one of them. License and
@@ -100,7 +108,7 @@ async fn save_from_new_group(muster: &str, data: &Path, flags: &[&str]) -> Resul
     saved
 }
 
-/// Saves a snapshot as soon as the new group serves. It writes nothing by itself before.
+/// Saves a snapshot as soon as the new group serves.
 async fn save_when_ready(address: &str) -> Result<String, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let line = auth::root_connection(endpoint.map_err(|error| error.to_string())?.connect_lazy());
