@@ -36,7 +36,8 @@ pub struct Condition {
     pub next_step: Option<ProblemDescription>,
 }
 
-/// The result depends on the cluster's liveness, and not on whether an incident is open.
+/// The result depends on the cluster's liveness, and not on whether an incident is open or the cluster
+/// is silenced.
 pub fn describe(cluster: &Cluster, now: Option<Timestamp>) -> Condition {
     let since = cluster.liveness_since;
     let age = time_between(since, now).map(|age| format!(" for {age}")).unwrap_or_default();
