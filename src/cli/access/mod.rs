@@ -178,16 +178,24 @@ impl Query {
             findings_only: self.findings,
             ..ListAccessRequest::default()
         };
-        if self.refresh {
-            review::refresh(&server, &request, self.wait, invocation).await?;
-        }
 
         let principal = match self.principal {
             Some(principal) if !wants_rows => principal,
             Some(_) | None => {
-                return review::print(&server, request, self.output, self.headers).await;
+                let page = if self.refresh {
+                    review::refresh(&server, &request, self.wait, invocation).await?
+                } else {
+                    review::fetch_page(&server, &request).await?
+                };
+                return review::print(&server, request, page, self.output, self.headers).await;
             }
         };
+
+        if self.refresh {
+            let filter = request.filter.clone();
+            let only_gaps = ListAccessRequest { filter, page_size: 1, ..Default::default() };
+            review::refresh(&server, &only_gaps, self.wait, invocation).await?;
+        }
 
         let (description, access) = describe(&server, principal, request).await?;
         if self.output == ReviewFormat::Table {

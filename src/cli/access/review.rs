@@ -41,27 +41,38 @@ pub(crate) enum ReviewFormat {
 }
 
 /// Asks the agents for new reports, and waits until each has answered or has a reason not to.
+///
+/// Returns the first page as it was at that moment. In a later response, a cluster would be pending
+/// again while its agent replaces the report, as it does right after a policy has changed.
 pub(super) async fn refresh(
     server: &Server,
     request: &ListAccessRequest,
     wait: Duration,
     invocation: &Invocation,
-) -> Result<(), Failure> {
+) -> Result<ListAccessResponse, Failure> {
+    // A mistyped role is a usage error, for which no agent needs to read its cluster.
+    fetch_page(server, &ListAccessRequest { page_size: 1, ..request.clone() }).await?;
+
     let refresh = RefreshAccessRequest { filter: request.filter.clone() };
     let response = server.call(server.management().refresh_access(refresh)).await;
     response
         .map_err(|status| fleet_failure(server, "cannot request new access reports at", &status))?;
 
-    let only_gaps =
-        ListAccessRequest { filter: request.filter.clone(), page_size: 1, ..Default::default() };
-    let fetch = async |server: &Server| {
-        server.call(server.management().list_access(only_gaps.clone())).await
-    };
+    let fetch =
+        async |server: &Server| server.call(server.management().list_access(request.clone())).await;
     let is_done = |page: &ListAccessResponse| {
         page.gaps.iter().all(|gap| gap.kind() != AccessGapKind::Pending)
     };
     let poll = Poll { invocation, limit: wait, failure: "cannot get the report from" };
-    poll.until(server, fetch, is_done).await.map(drop)
+    poll.until(server, fetch, is_done).await
+}
+
+pub(super) async fn fetch_page(
+    server: &Server,
+    request: &ListAccessRequest,
+) -> Result<ListAccessResponse, Failure> {
+    let response = server.call(server.management().list_access(request.clone())).await;
+    response.map_err(|status| fleet_failure(server, "cannot get the report from", &status))
 }
 
 /// Prints the report, and fails if it is incomplete. A large fleet has a million rows, so JSON and CSV
@@ -69,14 +80,11 @@ pub(super) async fn refresh(
 pub(super) async fn print(
     server: &Server,
     mut request: ListAccessRequest,
+    first_page: ListAccessResponse,
     format: ReviewFormat,
     headers: Headers,
 ) -> Result<(), Failure> {
-    let fetch = async |request: &ListAccessRequest| {
-        let response = server.call(server.management().list_access(request.clone())).await;
-        response.map_err(|status| fleet_failure(server, "cannot get the report from", &status))
-    };
-    let mut page = fetch(&request).await?;
+    let mut page = first_page;
     // An empty export for a mistyped filter would look like good news.
     let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
     if page.clusters == 0 && is_filtered && !request.with_muster {
@@ -117,7 +125,7 @@ pub(super) async fn print(
             break;
         }
         request.page_token = page.next_page_token;
-        page = fetch(&request).await?;
+        page = fetch_page(server, &request).await?;
     }
 
     output::data(&match format {

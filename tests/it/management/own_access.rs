@@ -66,6 +66,7 @@ async fn an_unknown_name_causes_a_warning_in_every_format() {
     let (_payroll, _agent) = admin.manage("payroll", 11, "").await;
     admin.ok("policy create hr --cluster payroll --group hr --role repoReader --yes");
     admin.ok("access list --refresh");
+    assert_eq!(admin.run("access list --refresh --role repoRaeder").code, 2);
 
     for (name, warning) in
         [("hr", "write group:hr"), ("joan", "nobody named"), ("group:rh", "nobody named")]
