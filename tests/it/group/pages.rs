@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::support::cli::Cli;
-use crate::support::replicas::{Replicas, Setup};
+use crate::support::replicas::{Replicas, Setup, level_of_new_groups};
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
@@ -14,23 +14,32 @@ const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// Longer than the leader needs to report an unreachable replica.
 const REBOOT: Duration = Duration::from_secs(14);
 
-const REGION_LOST: &str = "warning MusterRegionDisconnected: The replicas in region ap";
 const CUT_OFF: &str =
     "critical MusterQuorumLost: Replica r2 is cut off, or the other replicas are down";
 const QUORUM_LOST: &str = "critical MusterQuorumLost: Muster has lost the majority";
 const RESTORED: &str = "critical MusterRestoreQuarantine";
 
-type Event = (&'static str, fn(&mut Site), &'static [&'static str]);
+fn region_lost() -> &'static str {
+    if level_of_new_groups() >= 11 {
+        "warning MusterRegionDisconnected: The replicas in region ap"
+    } else {
+        "critical MusterRegionDisconnected: The replicas in region ap"
+    }
+}
 
-const EVENTS: [Event; 7] = [
-    ("reboot", Site::reboot, &[]),
-    ("rolling restart", Site::restart_all, &[]),
-    ("leadership transfer", Site::transfer_leadership, &[]),
-    ("certificate renewal", Site::renew_certificates, &[]),
-    ("lost region", Site::lose_region, &[REGION_LOST]),
-    ("partition, seen from the isolated region", Site::silence_the_others, &[CUT_OFF]),
-    ("lost quorum and restore", Site::lose_quorum_and_restore, &[QUORUM_LOST, RESTORED]),
-];
+type Event = (&'static str, fn(&mut Site), Vec<&'static str>);
+
+fn events() -> [Event; 7] {
+    [
+        ("reboot", Site::reboot, vec![]),
+        ("rolling restart", Site::restart_all, vec![]),
+        ("leadership transfer", Site::transfer_leadership, vec![]),
+        ("certificate renewal", Site::renew_certificates, vec![]),
+        ("lost region", Site::lose_region, vec![region_lost()]),
+        ("partition, seen from the isolated region", Site::silence_the_others, vec![CUT_OFF]),
+        ("lost quorum and restore", Site::lose_quorum_and_restore, vec![QUORUM_LOST, RESTORED]),
+    ]
+}
 
 struct Site {
     replicas: Replicas,
@@ -132,7 +141,7 @@ impl Site {
 
     fn lose_region(&mut self) {
         self.replicas.kill(2);
-        self.wait_for(REGION_LOST);
+        self.wait_for(region_lost());
         self.launch(2, &[]);
     }
 
@@ -166,7 +175,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_real_failures_notify_and_each_notification_is_resolved() {
     let mut site = Site::start();
-    for (name, play, expected) in EVENTS {
+    for (name, play, expected) in events() {
         let earlier = site.pages().0.len();
         play(&mut site);
         site.replicas.wait_ready();
@@ -175,7 +184,7 @@ async fn only_real_failures_notify_and_each_notification_is_resolved() {
         });
 
         let pages = site.pages().0.split_off(earlier);
-        let are_expected = pages.iter().zip(expected).all(|(page, start)| page.starts_with(start));
+        let are_expected = pages.iter().zip(&expected).all(|(page, start)| page.starts_with(start));
         assert!(are_expected && pages.len() == expected.len(), "{name}: {pages:#?}");
     }
 }
