@@ -69,16 +69,19 @@ def drain(release, node):
     wait_for_a_replica_on_each_node(release)
 
 
-def refuse_an_atomic_upgrade(release, node):
-    """While a pod has no node, the check refuses an upgrade and its rollback. The test follows its advice."""
+def refuse_an_upgrade(release, node):
+    """While a pod has no node, the check refuses an upgrade. It accepts the rollback, which restarts no pod."""
     release.kubectl("drain", node, "--delete-emptydir-data", TIMEOUT)
     wait_for_a_pod_without_node(release)
-    flags = ["--reuse-values", "--rollback-on-failure", "--set=nodeSpread=preferred,upgrade.timeout=5s"]
+    flags = ["--reuse-values", "--set=nodeSpread=preferred,upgrade.timeout=5s"]
     assert release.attempt(*release.helm("upgrade", "muster", release.chart, *flags)).returncode != 0
     advice = release.log(CHECK)
-    assert all(it in advice for it in ("needs a free node", "outage", "pending-rollback")), advice
+    assert all(it in advice for it in ("needs a free node", "outage")), advice
 
-    guide.leave_pending_rollback(release)
+    pods = [release.uid(pod) for pod in PODS]
+    release.run(*release.helm("rollback", "muster"))
+    assert [release.uid(pod) for pod in PODS] == pods
+
     release.kubectl("uncordon", node)
     wait_for_a_replica_on_each_node(release)
     release.upgrade()
@@ -122,7 +125,7 @@ def test_drains_and_the_death_of_the_leaders_node(release):
     with Members(release).register():
         for node in WORKERS:
             drain(release, node)
-        refuse_an_atomic_upgrade(release, release.field("pod/muster-0", ".spec.nodeName"))
+        refuse_an_upgrade(release, release.field("pod/muster-0", ".spec.nodeName"))
     grow_and_shrink(release)
 
     group = release.wait_voters(3)

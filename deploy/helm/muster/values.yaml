@@ -345,9 +345,10 @@ upgrade:
   timeout: null
   # Only pods with this ordinal or a higher one are updated.
   partition: 0
-  # A pause after a pod is ready, before the next one is updated. Kubernetes 1.33 and earlier ignore it. From 1.37,
-  # an upgrade stops all pods together that have been ready for less than this time, so the check waits for them.
-  minReadySeconds: 0
+  # A pause after a pod is ready, before the next one is updated. Without it, two restarted pods may not yet find each
+  # other in the DNS when the third one stops. Kubernetes 1.33 and earlier ignore it. From 1.37, an upgrade stops all
+  # pods together that have been ready for less than this time, so the check waits for them.
+  minReadySeconds: 10
 
 podDisruptionBudget:
   enabled: true

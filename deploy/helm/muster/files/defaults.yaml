@@ -181,7 +181,7 @@ upgrade:
   guard: false
   timeout: null
   partition: 0
-  minReadySeconds: 0
+  minReadySeconds: 10
 podDisruptionBudget:
   enabled: true
 networkPolicy:
