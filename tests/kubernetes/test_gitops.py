@@ -119,7 +119,8 @@ def test_the_deadline_of_the_upgrade_check_leaves_it_its_time():
     deadlines = [
         it["Job/muster-upgrade-check"]["spec"]["activeDeadlineSeconds"] for it in (rendered("default"), patient)
     ]
-    assert deadlines == [720, 600 + 2 * 25.5 * 3600]
+    margin, pause = 600, 10
+    assert deadlines == [margin + pause + 2 * 60, margin + pause + 2 * 25.5 * 3600]
 
 
 def test_service_account():
