@@ -13,9 +13,9 @@ from release import CHECK, PODS, SERVERS, TIMEOUT, Release, identities
 from rendering import CHART, HELM_3, ROOT, VALUES, guide_values
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
-RELEASED_COMMIT = "4d3a4e3c"
-RELEASED_LEVEL = 10
-LEVEL = 11
+RELEASED_COMMIT = "f28f41b8"
+RELEASED_LEVEL = 11
+LEVEL = 12
 SHORT_DELAYS = {
     "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s"},
     "upgrade": {"minReadySeconds": 0},
