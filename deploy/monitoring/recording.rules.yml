@@ -75,7 +75,7 @@ groups:
         expr: >-
           muster_replica_problem{
             problem!~"previous_key_used|settings_changing|variables_differ|backups_unscheduled|deliveries_failing|connector_check_unreliable|directory_unreachable|drill",
-            problem!~"broken_link|clock_off|lagging|no_leader|cut_off|unheard|superseded|unregistered|audit_file_failing|backups_failing",
+            problem!~"broken_link|clock_off|lagging|no_leader|cut_off|unheard|unregistered|audit_file_failing|backups_failing",
             problem!~"certificate_expired|peer_certificate_expired|certificate_reload_failed"
           } == 1
           unless (muster_replica_problem{problem="starting"} and on (job) max by (job) (muster_raft_has_leader) == 0)

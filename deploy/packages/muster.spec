@@ -42,9 +42,6 @@ fi
 %files
 %defattr(-, root, root)
 %dir /etc/muster
-# Not in the package. Without these lines, an upgrade from 0.5.0 would rename them.
-%ghost %config(noreplace) %attr(0600, root, root) /etc/muster/environment
-%ghost %config(noreplace) %attr(0600, root, root) /etc/muster/muster.toml
 /usr/bin/muster
 /usr/lib/systemd/system/muster.service
 /usr/lib/systemd/system/muster@.service

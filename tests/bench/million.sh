@@ -11,7 +11,7 @@ set -euo pipefail
 source "$(dirname "$0")/common.sh"
 
 clusters=${1:-1000000}
-log_level=warn,muster::fleet::schedule=debug,muster_cluster::driver=info
+log_level=warn,muster_monitoring::schedule=debug,muster_cluster::driver=info
 
 print_usage() {
   for n in 0 1 2; do

@@ -99,7 +99,7 @@ def enroll_clusters(site: Site) -> None:
         secrets = {"agentSecret": "agent", "clusterSecret": "pachd"}
         request(f"{site.url}/api/muster.v1.Management/Enroll", cluster | secrets)
         request(f"{site.url}/api/muster.v1.Agent/SubmitAccess", {"id": cluster["id"]} | report)
-    site.run("fleet", "policy", "set", GROUP, "--all", "--principal", f"group:{GROUP}", "--role", "repoReader", "--yes")
+    site.run("policy", "create", GROUP, "--all", "--principal", f"group:{GROUP}", "--role", "repoReader", "--yes")
 
 
 def sign_in(connection: http.client.HTTPConnection, issuer: str, number: int) -> None:
@@ -183,7 +183,7 @@ def main() -> None:
 
         with heartbeats(site, "report on access"):
             # The report is incomplete, as no agent runs, and so its exit code is not 0.
-            report = site.run("fleet", "access", "--all", "--text=.example", "--output", "csv", codes=(0, 7))
+            report = site.run("access", "list", "--all", "--text=.example", "--output", "csv", codes=(0, 7))
         assert report.count("data-") >= CLUSTERS * BINDINGS_PER_CLUSTER
 
 

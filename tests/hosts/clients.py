@@ -64,7 +64,7 @@ def enroll_cluster():
 
 def check_lock(pachd, email):
     token = pachd.issue_token(f"user:{email}")
-    report = shell(f"muster auth lock {email} --wait 3m")
+    report = shell(f"muster user lock {email} --wait 3m")
     assert re.search(r"(?m)^payroll +confirmed", report), report
     assert token not in pachd.subjects_by_token
 

@@ -195,7 +195,7 @@ def restore(replicas, pachd):
         check_unit(host)
 
     clients.log_in("muster login")
-    assert LOCKED_USER in shell("muster auth list-locks")
+    assert LOCKED_USER in shell("muster user list-locks")
     pachd.send_heartbeat(pachd.registration)
     clients.check_lock(pachd, "carol@company.example")
 

@@ -65,11 +65,11 @@ def check_login_and_lock(installation, pachd):
     assert pachd.groups_by_user == {f"user:{USER['email']}": ["group:platform"]}
 
     try:
-        report = muster(installation, "auth", "lock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
+        report = muster(installation, "user", "lock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
         assert re.search(r"(?m)^payroll +confirmed", report)
         assert token not in pachd.subjects_by_token
     finally:
-        muster(installation, "auth", "unlock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
+        muster(installation, "user", "unlock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
 
 
 def lose_volume(release):

@@ -32,7 +32,6 @@ def pods(objects):
 
 
 def test_finalization_is_deferred_by_a_variable():
-    """Release 0.6.0 only warns about an unknown variable, but would reject a flag."""
     deferred = {"upgrade": {"deferFinalization": True}}
     assert variables(render(deferred))["MUSTER_DEFER_FINALIZATION"] == "true"
     assert "muster upgrade finalize" in notes(deferred)

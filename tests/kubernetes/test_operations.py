@@ -71,7 +71,7 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
     release.upgrade(image=current, upgrade=SHORT_DELAYS["upgrade"] | {"deferFinalization": True})
     release.test()
     Members(release).register()
-    release.run(*release.command("auth", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
+    release.run(*release.command("user", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
     assert reported(release, "version") == {VERSION}
     assert reported(release, "feature_level") == {RELEASED_LEVEL}
 
@@ -81,7 +81,7 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
     assert reported(release, "version") == released_versions
     assert identities(release.wait_voters(3)) == identities(before)
     assert "member-1" in release.run(*release.command("cluster", "list"))
-    assert "leaver@example.com" in release.run(*release.command("auth", "list-locks"))
+    assert "leaver@example.com" in release.run(*release.command("user", "list-locks"))
 
     release.upgrade()
     assert reported(release, "feature_level") == {RELEASED_LEVEL}

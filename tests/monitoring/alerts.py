@@ -222,17 +222,17 @@ def only_prometheus(group, monitoring, processes):
 def add_receivers(group, monitoring):
     group.run("receiver", "create", "alertmanager", "alerts", f"http://127.0.0.1:{monitoring.alertmanager}")
     password = group.folder / "mail-password"
-    add = [
-        *("receiver", "create", "email", "office", f"smtp://{monitoring.mail.address}"),
+    office = [
+        *("email", "office", f"smtp://{monitoring.mail.address}"),
         *("--from", "muster@corp.example", "--to", OFFICE),
         *("--username", mail_server.USERNAME, "--password-file", str(password)),
     ]
     password.write_text("a wrong password")
-    group.run(*add)
+    group.run("receiver", "create", *office)
     test = subprocess.run([group.muster, "receiver", "test", "office"], env=group.environment, capture_output=True)
     assert test.returncode == 1 and b"SMTP login failed with status 535" in test.stdout, test
     password.write_text(mail_server.PASSWORD)
-    group.run(*add, "--replace")
+    group.run("receiver", "update", *office)
 
 
 def both_sources(group, monitoring, processes):

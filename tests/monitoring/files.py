@@ -29,7 +29,6 @@ RULES_OF_PROBLEMS = {
     "no_leader": "MusterReplicaUnreachable",
     "cut_off": "MusterReplicaUnreachable",
     "unheard": "MusterReplicaUnreachable",
-    "superseded": "MusterReplicaUnreachable",
     "unregistered": "MusterUnregistered",
     "audit_file_failing": "MusterAuditLag",
     "backups_failing": "MusterBackupFailing",

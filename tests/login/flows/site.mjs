@@ -48,7 +48,7 @@ export class Site {
       metadata[connector.id] = await answer.text();
     }
     await server.register?.(metadata);
-    for (const { id } of server.connectors) await this.group.admin(['idp', 'check-connector', id]);
+    for (const { id } of server.connectors) await this.group.admin(['connector', 'check', id]);
   }
 
   /// Runs `flow`, and kills the leader when the request `step` arrives, which then meets the election. The flow gets a

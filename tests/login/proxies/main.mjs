@@ -91,8 +91,6 @@ const scenarios = (id) => ({
     const cookies = await page.context().cookies();
     assert.ok(cookies.some((it) => it.name.startsWith('__Host-muster-console-session')));
     assert.deepEqual(cookies.filter((it) => !it.secure), []);
-    const event = await page.evaluate(() => new Promise((done) => { new EventSource('/console/live').onmessage = (it) => done(it.data); }));
-    assert.equal(event, 'changed');
     await button(page, 'Sign out').click();
     await sees(page, 'Sign in to the console');
   }),

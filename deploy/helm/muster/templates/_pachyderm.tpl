@@ -68,7 +68,7 @@
 {{- end -}}
 
 {{/*
-The variables that are also files, which the kubelet updates in a running pod. An earlier image reads only the variables.
+The variables that are also files, which the kubelet updates in a running pod.
 A release that joins another one leaves the root token to that one, unless it configures auth itself.
 */}}
 {{- define "muster.variableFiles" -}}

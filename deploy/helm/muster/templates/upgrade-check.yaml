@@ -2,7 +2,6 @@
 {{- if .Values.upgrade.check -}}
 {{- $name := include "muster.name" . -}}
 {{- $arguments := list "upgrade" "prepare" "--statefulset" $name "--replicas" (toString .Values.replicas) -}}
-{{- /* Variables instead of flags, because the image may have an earlier release. */ -}}
 {{- $variables := dict "MUSTER_POD_REVISION" (include "muster.podRevision" .) -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_CHECK_VALUES" (include "muster.knowsAllSettings" .) -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_PARTITION" .Values.upgrade.partition -}}
