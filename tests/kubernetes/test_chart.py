@@ -24,6 +24,7 @@ from rendering import (
     RenderError,
     content,
     load,
+    notes,
     render,
     rendered,
     server_pod,
@@ -159,6 +160,56 @@ def test_the_check_reads_no_secret_that_the_upgrade_may_change():
     assert checks_values({"name": "AWS_SECRET_ACCESS_KEY"} | secret, {"name": "MUSTER_BACKUP_KEEP", "value": "3"})
     assert not checks_values({"name": "MUSTER_BACKUP_TO"} | secret)
     assert not checks_values({"name": "KEEP"} | secret, {"name": "MUSTER_BACKUP_KEEP", "value": "$(KEEP)"})
+
+
+def check_pod(values):
+    return render(values)["Job/muster-upgrade-check"]["spec"]["template"]["spec"]
+
+
+def test_the_check_accepts_lockouts_only_on_request():
+    accepting = {"upgrade": {"acceptLockouts": True}}
+    assert {"name": "MUSTER_UPGRADE_ACCEPT_LOCKOUTS", "value": "true"} in check_pod(accepting)["containers"][0]["env"]
+    assert "LOCKOUTS" not in json.dumps(rendered("default"))
+    assert render(accepting)["StatefulSet/muster"] == rendered("default")["StatefulSet/muster"]
+
+
+def test_the_check_has_the_memory_and_the_files_of_a_replica():
+    assert check_pod({})["containers"][0]["resources"]["limits"]["memory"] == "2Gi"
+
+    volumes = [
+        {"name": "disk", "persistentVolumeClaim": {"claimName": "disk"}},
+        {"name": "token", "configMap": {"name": "saml"}},
+    ]
+    mounts = [{"name": "disk", "mountPath": "/disk"}, {"name": "token", "mountPath": "/saml"}]
+    pod = check_pod({"resources": {"limits": {"memory": "8Gi"}}, "extraVolumes": volumes, "extraVolumeMounts": mounts})
+    (container,) = pod["containers"]
+    assert container["resources"]["limits"]["memory"] == "8Gi"
+    assert {"name": "extra-1", "configMap": {"name": "saml", "optional": True}} in pod["volumes"]
+    assert {"name": "extra-1", "mountPath": "/saml"} in container["volumeMounts"]
+    assert "disk" not in json.dumps(pod)
+
+
+def test_the_root_token_activates_auth_with_a_later_license():
+    waiting = variables(rendered("default"))
+    assert "ACTIVATE_AUTH" not in waiting
+    path = dict(it.split("=") for it in waiting["MUSTER_VARIABLE_FILE"].split(","))["AUTH_ROOT_TOKEN"]
+    assert os.path.dirname(path) in [it["mountPath"] for it in check_pod({})["containers"][0]["volumeMounts"]]
+    assert "muster license activate" in notes({}) and "muster auth activate" not in notes({})
+
+    off = {"auth": {"enabled": False}}
+    assert variables(render(off))["ACTIVATE_AUTH"] == "false"
+    assert "muster auth activate" in notes(off)
+    assert variables(rendered("login"))["ACTIVATE_AUTH"] == "true"
+
+
+def test_only_an_insecure_server_is_open_before_auth():
+    exposed = {"sharedPort": {"enabled": True, "service": {"type": "LoadBalancer"}}}
+    assert "everybody is an administrator" not in notes(exposed)
+    assert "everybody is an administrator" in notes(exposed | {"settings": {"insecure": True}})
+
+
+def test_reused_values_may_have_the_default_of_a_removed_switch():
+    assert render({"auth": {"requireVerifiedEmail": False}}) == rendered("default")
 
 
 def test_variables_are_settings():
@@ -316,7 +367,12 @@ def test_wrong_values_are_rejected(helm, values, message):
 
 @pytest.mark.parametrize("name", PACHYDERM_VALUES)
 def test_members_see_the_same_as_with_pachyderms_chart(name):
-    assert facts(rendered(name)) == load(FILE.read_text())[name]
+    expected = load(FILE.read_text())[name]
+    # Muster's connectors always refuse unverified addresses.
+    for part in expected.get("AUTH_CONFIG", []):
+        if isinstance(part, dict):
+            del part["require_email_verified"]
+    assert facts(rendered(name)) == expected
 
 
 @pytest.mark.parametrize("name", PACHYDERM_VALUES)
@@ -324,8 +380,8 @@ def test_converted_values_render_the_same(name):
     file = HERE / f"values/{name}.yaml"
     converted = run(MUSTER, "migrate", "values", file)
     assert render(load(converted.stdout)) == rendered(name)
-    notes = run("helm", "install", "--dry-run=client", "test", CHART, "-f", file).stdout.split("explains why:")[1]
-    assert set(notes.replace(",", " ").split()) == set(re.findall(r"^  (\S+): ", converted.stderr, re.MULTILINE))
+    ignored = notes(VALUES[name]).split("explains why:")[1]
+    assert set(ignored.replace(",", " ").split()) == set(re.findall(r"^  (\S+): ", converted.stderr, re.MULTILINE))
 
 
 def test_side_by_side_shares_no_name_with_pachyderms_chart():

@@ -215,7 +215,7 @@ deploymentID: ""
 
 # A secret is given as `value`, or as the name of an `existingSecret` with the key in the comment.
 license:
-  # enterprise-license-key: the activation code. Without it, auth and identity have no effect: use the command line.
+  # enterprise-license-key: the activation code. Without it, use the command line for the license and the login.
   key: {value: "", existingSecret: ""}
   # enterprise-secret: for the server's own registration. Default: from the Secret of existingSecret.
   enterpriseSecret: {value: "", existingSecret: ""}
@@ -225,6 +225,7 @@ license:
   publicKeySecret: ""
 
 auth:
+  # Without license.key, the root token activates auth as soon as you activate a license.
   enabled: true
   # root-token. Default: from the Secret of existingSecret. Also used by helm test and helm upgrade.
   rootToken: {value: "", existingSecret: ""}
@@ -238,7 +239,6 @@ auth:
   localhostIssuer: true
   # The host at which browsers reach the issuer. Default: identity.host, or localhost.
   userAccessibleIssuerHost: ""
-  requireVerifiedEmail: false
   trustedPeers: []
   # Principal: list of roles. If it is set, other bindings of the cluster are deleted.
   roleBindings: {}
@@ -337,6 +337,8 @@ upgrade:
   deferFinalization: false
   # Before an upgrade or rollback, check the new values and the group's health, and make pod 0 the leader.
   check: true
+  # Upgrade although that check names connectors, accounts or clients that the new release would refuse.
+  acceptLockouts: false
   # Keep a stopped rollout from spreading to the other pods on Kubernetes 1.37 and later. Recommended.
   # It installs a ValidatingAdmissionPolicy, which needs cluster-wide rights.
   guard: false

@@ -13,6 +13,7 @@ license:
   key: {value: a-code}
   enterpriseSecret: {value: "0123"}
   publicKeys: ["first\nkey\n", "second\nkey\n"]
+upgrade: {acceptLockouts: true}
 auth:
   rootToken: {value: "a: \"token\" # {{ x }}"}
   clientID: enterprise
@@ -20,7 +21,6 @@ auth:
   redirectURI: https://login.example/authorization-code/callback?x=1
   localhostIssuer: false
   userAccessibleIssuerHost: users.example
-  requireVerifiedEmail: true
   trustedPeers: [console]
   roleBindings: {"group:admins": [clusterAdmin]}
 identity:

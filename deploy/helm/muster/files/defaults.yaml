@@ -125,7 +125,6 @@ auth:
   redirectURI: ""
   localhostIssuer: true
   userAccessibleIssuerHost: ""
-  requireVerifiedEmail: false
   trustedPeers: []
   roleBindings: {}
 identity:
@@ -178,6 +177,7 @@ persistence:
 upgrade:
   deferFinalization: false
   check: true
+  acceptLockouts: false
   guard: false
   timeout: null
   partition: 0

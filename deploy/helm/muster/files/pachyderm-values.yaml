@@ -46,7 +46,6 @@ moved:
   oidc.additionalClientsSecretName: identity.clients.existingSecret
   oidc.issuerURI: identity.issuer
   oidc.mockIDP: identity.mockConnector
-  oidc.requireVerifiedEmail: auth.requireVerifiedEmail
   oidc.upstreamIDPs: identity.connectors.value
   oidc.upstreamIDPsSecretName: identity.connectors.existingSecret
   oidc.userAccessibleOauthIssuerHost: auth.userAccessibleIssuerHost
@@ -96,10 +95,11 @@ onByDefault:
 onlyWith:
   proxy.host: proxy.enabled
 
-# Their effect follows from other values.
+# Their effect follows from other values, or always applies.
 switches:
   - enterpriseServer.enabled
   - enterpriseServer.tls.newSecret.create
+  - oidc.requireVerifiedEmail
 
 # Why a value, and all below it, has no equivalent.
 reasons:

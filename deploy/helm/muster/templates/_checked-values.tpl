@@ -60,3 +60,25 @@ because the same upgrade may be about to create or correct those.
   valueFrom: {secretKeyRef: {name: {{ $secret }}, key: enterprise-license-key, optional: true}}
 {{- end }}
 {{- end -}}
+
+{{/*
+The further `volumes` and `mounts` of the check, as YAML: the files that connectors may need, and the root token that
+would activate auth. Other extra volumes than Secrets and ConfigMaps could keep its pod from starting.
+*/}}
+{{- define "muster.checkedVolumes" -}}
+{{- $volumes := list -}}
+{{- $mounts := list -}}
+{{- if include "muster.awaitsLicense" . -}}
+  {{- $mounts = append $mounts (dict "name" "token" "mountPath" "/etc/muster/variables/root-token" "readOnly" true) -}}
+{{- end -}}
+{{- range $index, $volume := .Values.extraVolumes -}}
+  {{- $name := printf "extra-%d" $index -}}
+  {{- range $kind, $source := pick $volume "secret" "configMap" -}}
+    {{- $volumes = append $volumes (dict "name" $name $kind (set (deepCopy $source) "optional" true)) -}}
+    {{- range $.Values.extraVolumeMounts -}}
+      {{- if eq .name $volume.name }}{{ $mounts = append $mounts (set (deepCopy .) "name" $name) }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{ toYaml (dict "volumes" $volumes "mounts" $mounts) }}
+{{- end -}}

@@ -263,7 +263,12 @@ containers:
       {{- end }}
     resources:
       requests: {cpu: 10m, memory: 32Mi}
+      {{- if $newValues }}
+      # Before a new release, the check holds a snapshot of the group in memory.
+      limits: {cpu: 500m, memory: {{ dig "limits" "memory" "2Gi" (.Values.resources | default dict) | toJson }}}
+      {{- else }}
       limits: {cpu: 500m, memory: 128Mi}
+      {{- end }}
     volumeMounts:
       - {name: token, mountPath: /etc/muster/token, readOnly: true}
       {{- if $newValues }}
@@ -271,6 +276,9 @@ containers:
       {{- end }}
       {{- if .Values.tls.enabled }}
       - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
+      {{- end }}
+      {{- with $newValues.mounts }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
 # Optional, because a hook runs before the upgrade creates new Secrets.
 volumes:
@@ -283,6 +291,9 @@ volumes:
   {{- with $newValues }}
   - name: trust
     secret: {secretName: {{ quote .secret }}, defaultMode: 288, optional: true}
+  {{- end }}
+  {{- with $newValues.volumes }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
   {{- if .Values.tls.enabled }}
   - name: tls

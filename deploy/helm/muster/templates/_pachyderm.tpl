@@ -8,6 +8,11 @@
 {{ if and (include "muster.hasLicense" .) .Values.auth.enabled }}true{{ end }}
 {{- end -}}
 
+{{/* Whether the root token activates auth as soon as somebody activates a license. */}}
+{{- define "muster.awaitsLicense" -}}
+{{ if and .Values.auth.enabled (not (include "muster.hasLicense" .)) (not (include "muster.onlyJoins" .)) }}true{{ end }}
+{{- end -}}
+
 {{- define "muster.usesMockConnector" -}}
 {{- $connectors := .Values.identity.connectors -}}
 {{ if and .Values.identity.mockConnector (not $connectors.value) (not $connectors.existingSecret) }}true{{ end }}
@@ -43,7 +48,10 @@
   key: upstream-idps
 {{- end }}
 {{- end }}
-{{- if include "muster.hasAuth" . }}
+{{- /* Without license.key, ACTIVATE_AUTH stays unset, so that the root token activates auth with a later license. */}}
+{{- if not .Values.auth.enabled }}
+- {variable: ACTIVATE_AUTH, value: "false"}
+{{- else if include "muster.hasAuth" . }}
 - {variable: ACTIVATE_AUTH, value: "true"}
 - variable: AUTH_ROOT_TOKEN
   secret: {{ include "muster.secretOf" (list . .Values.auth.rootToken "auth") | quote }}
@@ -73,7 +81,7 @@ A release that joins another one leaves the root token to that one, unless it co
 */}}
 {{- define "muster.variableFiles" -}}
 {{- $names := list "LICENSE_KEY" "ENTERPRISE_SECRET" "AUTH_CLIENT_SECRET" "IDP_CONNECTORS" "IDP_ADDITIONAL_CLIENTS" -}}
-{{- $setsToken := or (include "muster.hasAuth" .) (and .Values.auth.enabled (not (include "muster.onlyJoins" .))) -}}
+{{- $setsToken := or (include "muster.hasAuth" .) (include "muster.awaitsLicense" .) -}}
 {{- range .Values.extraEnv -}}
   {{- $names = without $names .name -}}
   {{- if eq .name "AUTH_ROOT_TOKEN" }}{{ $setsToken = false }}{{ end -}}
@@ -194,7 +202,6 @@ redirect_uri: {{ include "muster.redirectURI" . | quote }}
 scopes: [email, profile, groups, openid]
 localhost_issuer: {{ .Values.auth.localhostIssuer }}
 user_accessible_issuer_host: {{ include "muster.userAccessibleIssuer" . | quote }}
-require_email_verified: {{ .Values.auth.requireVerifiedEmail }}
 {{- end -}}
 
 {{- define "muster.identityConfig" -}}

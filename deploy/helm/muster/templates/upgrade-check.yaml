@@ -7,7 +7,9 @@
 {{- $_ := set $variables "MUSTER_UPGRADE_PARTITION" .Values.upgrade.partition -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_MIN_READY_SECONDS" .Values.upgrade.minReadySeconds -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_HAS_GUARD" .Values.upgrade.guard -}}
+{{- if .Values.upgrade.acceptLockouts }}{{ $_ := set $variables "MUSTER_UPGRADE_ACCEPT_LOCKOUTS" true }}{{ end -}}
 {{- $newValues := dict "env" (include "muster.checkedEnvironment" . | fromYamlArray) "secret" (printf "%s-upgrade-check" $name) -}}
+{{- $_ := merge $newValues (include "muster.checkedVolumes" . | fromYaml) -}}
 {{- /* After a failure, the Job is kept for its log. helm.sh/hook-output-log-policy would crash Flux's helm-controller 1.6. */ -}}
 {{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" -}}
 {{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
