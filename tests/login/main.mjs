@@ -206,21 +206,25 @@ const scenarios = {
     await mallory.leave();
   },
 
-  async 'unverified email addresses are rejected if configured'() {
+  async 'unverified email addresses are rejected, and a missing claim if configured'() {
     const configure = (more) => group.admin(['auth', 'set-config', '-f', '-'], yaml(issuer.configuration(balancer.url, more)));
-    await configure({ require_email_verified: true });
-    const before = await group.admin(['auth', 'get-config', '-o', 'yaml']);
-    assert.match(before, /require_email_verified: true/);
+    await configure({});
     const { url, state } = await begin(0);
     const person = await Person.come('unverified');
     await person.signIn(url);
     await shows(person, 'Your e-mail address is not verified');
     await person.picture('unverified');
     await refused(group.call(0, 'Authenticate', { oidc_state: state }), 'authorization failed');
+    const unverified = 'email_verified claim was false, and require_email_verified was set';
     const token = await issuer.sign({ email: 'x@example.com', email_verified: false });
-    await refused(group.call(0, 'Authenticate', { id_token: token }), 'email_verified claim was false, and require_email_verified was set');
+    await refused(group.call(0, 'Authenticate', { id_token: token }), unverified);
+
+    const withoutClaim = await issuer.sign({ email: 'x@example.com', email_verified: undefined });
+    await configure({ require_email_verified: true });
+    assert.match(await group.admin(['auth', 'get-config', '-o', 'yaml']), /require_email_verified: true/);
+    await refused(group.call(0, 'Authenticate', { id_token: withoutClaim }), unverified);
     await configure({});
-    assert.match((await group.call(0, 'Authenticate', { id_token: token })).pach_token, /^[0-9a-f]{32}$/);
+    assert.match((await group.call(0, 'Authenticate', { id_token: withoutClaim })).pach_token, /^[0-9a-f]{32}$/);
     await person.leave();
   },
 

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 
 import { until } from '../replicas.mjs';
+import { BESIDE_OTHERS } from './site.mjs';
 
 export function signInScenarios(site, server, visit) {
   const { group, wiki, notebook } = site;
@@ -94,7 +95,7 @@ export function signInScenarios(site, server, visit) {
   const portal = (connector) => visit({ scripts: true }, async (visitor) => {
     const { id, config } = connector;
     const portalApplicationURL = `${wiki.url}/?connector_id=${id}`;
-    await group.admin(['idp', 'update-connector', '--config', '-'], JSON.stringify({ id, version: 1, config: { ...config, portalApplicationURL } }));
+    await group.admin(['idp', 'update-connector', '--config', '-'], JSON.stringify({ id, version: 1, config: { ...BESIDE_OTHERS, ...config, portalApplicationURL } }));
     wiki.tokens = null;
     await visitor.page.goto(server.portal(`${site.url}/callback`));
     await server.enterPassword(visitor.page);

@@ -9,6 +9,9 @@ import { Front } from '../front.mjs';
 import { Balancer, until } from '../replicas.mjs';
 import { Application } from './application.mjs';
 
+/// What each of several connectors needs. All have the same domains and groups.
+export const BESIDE_OTHERS = { allowedEmailDomains: ['example.com', 'badwolf.org'], groupPrefix: '' };
+
 export class Site {
   constructor(group, [frontPort, balancerPort]) {
     this.group = group;
@@ -34,7 +37,8 @@ export class Site {
   }
 
   async addConnector({ id, type, config }) {
-    await this.group.admin(['idp', 'create-connector', '--config', '-'], JSON.stringify({ id, name: id, type, config }));
+    const connector = { id, name: id, type, config: type.startsWith('mock') ? config : { ...BESIDE_OTHERS, ...config } };
+    await this.group.admin(['idp', 'create-connector', '--config', '-'], JSON.stringify(connector));
   }
 
   /// Creates the connectors of a server, gives it Muster's SAML metadata, and checks them.
