@@ -31,6 +31,10 @@ pub trait StateMachine: Sized + Send + 'static {
     /// meaning of commands or snapshots; the group uses it once every voter supports it.
     const FORMAT: u32 = 1;
 
+    /// The oldest format at which the application serves. A group below it is upgraded that far by a
+    /// majority of its voters, because nobody could remove a dead one.
+    const FLOOR: u32 = 1;
+
     fn empty() -> Self;
 
     /// Applies a command and returns the response. Never fails: an invalid command gets a rejection

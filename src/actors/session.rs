@@ -23,7 +23,6 @@ use muster_replica::{Call, CallError};
 use muster_state::LogTime;
 use muster_state::auth::AuthState;
 use muster_state::command::ReplicatedCommand;
-use muster_state::level::Feature;
 use muster_state::secret::{Digest, token_digest};
 
 use super::own_call;
@@ -113,10 +112,8 @@ impl Handler<Request<ActivateWithRootToken, String>> for SessionActor {
     ) -> Self::Result {
         let ActivateWithRootToken(given_token) = request.message;
         // If the response with a generated token does not arrive, nobody knows the root token. So
-        // `root_token_generated` lets the state accept a repeated activation. Releases without that
-        // feature ignore the field, and their state would differ if it were set.
-        let root_token_generated = given_token.is_empty()
-            && self.server.reader.with_local(|state| state.has(Feature::RepeatedActivations));
+        // `root_token_generated` lets the state accept a repeated activation.
+        let root_token_generated = given_token.is_empty();
         self.issue(request.call, given_token, |root_token_digest| ActivateAuth {
             root_token_digest,
             root_token_generated,
@@ -133,12 +130,7 @@ impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
         _: &mut Self::Context,
     ) -> Self::Result {
         let ReplaceRootToken { token, configured } = request.message;
-        let mut configured_digest = Vec::new();
-        if let Some(digest) = configured
-            && self.server.reader.with_local(|state| state.has(Feature::RetiredRootToken))
-        {
-            configured_digest = digest.to_vec();
-        }
+        let configured_digest = configured.map(|digest| digest.to_vec()).unwrap_or_default();
         self.issue(request.call, token, |token_digest| RotateRootToken {
             token_digest,
             at_once: TOKENS_PER_BATCH,

@@ -35,7 +35,6 @@ impl RequestTimeout {
             deadline: Instant::now() + self.for_request(metadata),
             consistency: staleness::requested_freshness(metadata)?,
             origin: CallOrigin::default(),
-            client_release: client_release(metadata),
         })
     }
 

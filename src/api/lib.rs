@@ -2,7 +2,6 @@
 //! one of the `services`, which reads the state or sends a message to an actor.
 
 mod caller;
-mod conditions;
 mod coverage;
 mod doctor;
 mod dry_run;

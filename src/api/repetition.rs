@@ -3,7 +3,6 @@
 
 use muster_log::PlannedRequest;
 use muster_replica::Call;
-use muster_state::level::Feature;
 use muster_state::{State, limits};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
@@ -15,7 +14,7 @@ pub(crate) fn first_response<R: Message + Default>(
     state: &State,
     request: &impl Message,
 ) -> Option<R> {
-    if call.request_id.is_empty() || !state.has(Feature::PlannedRequests) {
+    if call.request_id.is_empty() {
         return None;
     }
     let hash = Sha256::new().chain_update(call.origin.rpc());

@@ -22,7 +22,7 @@ use super::middleware::body::Bodies;
 use super::middleware::metadata_size;
 use super::middleware::rate_limit;
 use super::middleware::request_metrics::MethodMetrics;
-use crate::middleware::{drill, expected_auth};
+use crate::middleware::{drill, expected_auth, release};
 
 /// The metadata key of the log index at which the response was produced.
 const LOG_INDEX: HeaderName = HeaderName::from_static("muster-log-index");
@@ -188,6 +188,7 @@ impl Router {
     /// Receives the body, and checks that this replica serves the RPC at all.
     async fn admit(&self, rpc: &Rpc, request: &mut Request<Body>) -> Result<(), Status> {
         self.bodies.receive(rpc, request).await?;
+        release::check(rpc, request.headers())?;
         drill::check(self.server, rpc.path)?;
         expected_auth::check(self.server, rpc.path).await
     }

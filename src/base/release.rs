@@ -1,21 +1,19 @@
-//! The release of another Muster program, for responses that older clients must not misread.
+//! The release of a Muster program. Programs work together if they are at most one release apart.
 
 use std::fmt;
 
 /// Patch releases do not change the interface, and so are equal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release {
     major: u32,
     minor: u32,
 }
 
 impl Release {
-    pub const V0_6: Release = Release { major: 0, minor: 6 };
-    pub const V0_7: Release = Release { major: 0, minor: 7 };
-    pub const V0_8: Release = Release { major: 0, minor: 8 };
-    pub const V0_9: Release = Release { major: 0, minor: 9 };
-    pub const V0_10: Release = Release { major: 0, minor: 10 };
-    pub const V0_11: Release = Release { major: 0, minor: 11 };
+    /// The release of this program.
+    pub fn current() -> Release {
+        Release::parse(env!("CARGO_PKG_VERSION")).unwrap_or_default()
+    }
 
     /// Accepts `0.6`, `0.6.1` and `0.7.0-rc.1`.
     pub fn parse(version: &str) -> Option<Release> {
@@ -28,6 +26,11 @@ impl Release {
     /// `None` if the client is not Muster's command line or agent.
     pub fn of_user_agent(header: &str) -> Option<Release> {
         header.split(' ').find_map(|product| Release::parse(product.strip_prefix("muster/")?))
+    }
+
+    /// Whether the two are at most one release apart.
+    pub fn works_with(self, other: Release) -> bool {
+        self.major == other.major && self.minor.abs_diff(other.minor) <= 1
     }
 }
 
@@ -43,9 +46,20 @@ mod tests {
 
     #[test]
     fn only_muster_has_a_release() {
-        assert_eq!(Release::of_user_agent("muster/0.7.0-rc.1 tonic/0.14.2"), Some(Release::V0_7));
-        assert!(Release::of_user_agent("muster/0.10.0") > Some(Release::V0_7));
+        let candidate = Release::of_user_agent("muster/0.7.0-rc.1 tonic/0.14.2");
+        assert_eq!(candidate, Some(Release { major: 0, minor: 7 }));
+        assert!(Release::of_user_agent("muster/0.10.0") > candidate);
         assert_eq!(Release::of_user_agent("grpc-go/1.64.1"), None);
         assert_eq!(Release::of_user_agent("muster/"), None);
+    }
+
+    #[test]
+    fn adjacent_releases_work_together() {
+        let own = Release::parse("0.12.0").unwrap();
+        for (other, works) in
+            [("0.10.9", false), ("0.11.0", true), ("0.13.2", true), ("0.14.0", false)]
+        {
+            assert_eq!(own.works_with(Release::parse(other).unwrap()), works, "{other}");
+        }
     }
 }

@@ -1,10 +1,11 @@
-//! `muster connector …`. pachctl has the same commands below `idp`, where they are implemented.
+//! `muster connector …`. pachctl has most of these commands below `idp`, where they are implemented.
 
 use clap::Subcommand;
 
 use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
-use crate::client::connect::Invocation;
+use crate::client::config::ContextKind;
+use crate::client::connect::{Invocation, Server};
 use crate::output::Failure;
 use crate::pachctl::idp::check::Check;
 use crate::pachctl::idp::{self, DocumentArgs, Idp};
@@ -31,7 +32,6 @@ pub(crate) enum Connector {
         id: String,
     },
     /// Check a connector against its identity provider or directory, without a login.
-    #[command(alias = "test")]
     Check(Check),
 }
 
@@ -41,7 +41,9 @@ pub(crate) async fn run(command: Connector, invocation: &Invocation) -> Result<(
         Connector::Describe { id, shown } => Idp::GetConnector { id, shown },
         Connector::Create(document) => Idp::CreateConnector(document),
         Connector::Update(document) => Idp::UpdateConnector(document),
-        Connector::Check(check) => Idp::CheckConnector(check),
+        Connector::Check(check) => {
+            return check.run(&Server::open(invocation, ContextKind::Enterprise).await?).await;
+        }
         Connector::Delete { id } => {
             let deleted = idp::run(Idp::DeleteConnector { id }, invocation).await;
             return deleted.map_err(|failure| failure.next_step("muster connector list"));

@@ -1,12 +1,11 @@
 //! `muster data-key …`: the key that stored secrets are encrypted with.
 
 use clap::Subcommand;
-use muster_proto::v1::ReencryptedSecrets;
+use muster_proto::v1::{ReencryptSecretsRequest, ReencryptedSecrets};
 use serde::Serialize;
 
 use super::output::Failure;
 use crate::client::connect::Invocation;
-use crate::client::group_settings;
 use crate::client::remote::{Remote, request_failure};
 
 /// Manage the key that encrypts stored secrets.
@@ -21,14 +20,10 @@ pub(crate) enum DataKey {
 pub(crate) async fn run(command: DataKey, invocation: &Invocation) -> Result<(), Failure> {
     let DataKey::Reencrypt(remote) = command;
     let server = remote.connect(invocation).await?;
-    let response = group_settings::reencrypt_secrets(&server).await;
+    let response =
+        server.call(server.membership().reencrypt_secrets(ReencryptSecretsRequest {})).await;
     let done = response
         .map_err(|status| request_failure(&server, "cannot re-encrypt the secrets of", &status))?;
-    let Some(done) = done else {
-        return Err(Failure::new(
-            "the replica runs an older release that cannot re-encrypt: upgrade it",
-        ));
-    };
     remote.output.print(|| result_text(&done), || result_json(&done))
 }
 

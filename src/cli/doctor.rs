@@ -1,26 +1,25 @@
 //! `muster doctor`: prints the server's checks.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use muster_base::release::Release;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorRequest};
 use muster_text::escape::escape_line;
 use serde::Serialize;
-use tonic::Code;
 
 use crate::client::connect::Invocation;
-use crate::client::remote::{Remote, request_failure};
+use crate::client::remote::{Format, Remote, request_failure};
 use crate::output::{self, Exit, Failure};
 
 /// Check whether Muster is ready for production. Each finding has a remedy.
 ///
-/// The exit code is 7 if there are findings, and 8 if no replica responds. Advice that was added after
-/// release 0.5.0 changes the exit code only with --strict, so that an upgrade does not fail your scripts.
+/// The exit code is 7 if a finding is a warning or critical, and 8 if no replica responds.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Leave out a check whose findings you accept, such as `tls` in a service mesh. Can be repeated.
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// Exit with 7 for every finding, including advice that a later release has added.
+    /// Exit with 7 for every finding, including advice.
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -46,9 +45,8 @@ impl Doctor {
         }
         checks.retain(|check| !self.ignore.contains(&check.name));
 
-        let failed = self.count_failed(&checks, Release::V0_6);
-        // This field has always included the advice of 0.6.0.
-        let is_ready = self.count_failed(&checks, Release::V0_7) == 0;
+        let mut findings = checks.iter().flat_map(|check| &check.findings);
+        let is_ready = !findings.any(|finding| self.strict || is_problem(finding));
         self.remote.output.print(
             || output::lines(checks.iter().flat_map(lines)),
             || {
@@ -56,23 +54,13 @@ impl Doctor {
                 ChecksJson { ready: is_ready, checks }
             },
         )?;
-        if failed > 0 {
-            return Err(Failure::new(format!(
-                "there are findings in {failed} of {} checks",
-                checks.len()
-            ))
-            .exit(Exit::Degraded));
+        if !is_ready {
+            return Err(Failure::new(summary(&checks)).exit(Exit::Degraded));
         }
-        Ok(())
-    }
-
-    /// The checks with findings. Advice from `optional_since` or a later release counts only with `--strict`.
-    fn count_failed(&self, checks: &[DoctorCheck], optional_since: Release) -> usize {
-        let counts = |finding: &DoctorFinding| {
-            self.strict
-                || Release::parse(&finding.added_in).is_none_or(|added| added < optional_since)
-        };
-        checks.iter().filter(|check| check.findings.iter().any(counts)).count()
+        match self.remote.output {
+            Format::Table => output::data(&format!("{}\n", summary(&checks))),
+            Format::Json => Ok(()),
+        }
     }
 
     async fn fetch(&self, invocation: &Invocation) -> Result<Vec<DoctorCheck>, Failure> {
@@ -84,14 +72,31 @@ impl Doctor {
         server.warn_of_slow_address();
         let response = server.call(server.replica().doctor(DoctorRequest {})).await;
         response.map(|response| response.checks).map_err(|status| {
-            let failure = request_failure(&server, "cannot check", &status);
-            if status.code() == Code::Unimplemented {
-                failure.hint("upgrade the replicas")
-            } else {
-                failure.exit_if_unreached(Exit::Down)
-            }
+            request_failure(&server, "cannot check", &status).exit_if_unreached(Exit::Down)
         })
     }
+}
+
+/// A severity that only a newer release knows counts as a problem.
+fn is_problem(finding: &DoctorFinding) -> bool {
+    !["advice", "info"].contains(&finding.severity.as_str())
+}
+
+/// Such as `there are findings in 2 of 32 checks: 2 advice, 1 warning`.
+fn summary(checks: &[DoctorCheck]) -> String {
+    let mut by_severity = BTreeMap::<&str, usize>::new();
+    for finding in checks.iter().flat_map(|check| &check.findings) {
+        *by_severity.entry(finding.severity.as_str()).or_default() += 1;
+    }
+    let total = checks.len();
+    if by_severity.is_empty() {
+        return format!("there are no findings in {total} checks");
+    }
+
+    let with_findings = checks.iter().filter(|check| !check.findings.is_empty()).count();
+    let counts: Vec<String> =
+        by_severity.iter().map(|(name, count)| format!("{count} {}", escape_line(name))).collect();
+    format!("there are findings in {with_findings} of {total} checks: {}", counts.join(", "))
 }
 
 fn lines(check: &DoctorCheck) -> Vec<String> {
@@ -99,9 +104,7 @@ fn lines(check: &DoctorCheck) -> Vec<String> {
         format!("{result:9} {name:15} {}", escape_line(text))
     };
     if check.findings.is_empty() {
-        // Servers before 0.7.0 send only the goal.
-        let text = if check.passed_text.is_empty() { &check.goal } else { &check.passed_text };
-        return vec![row("ok", &check.name, &format!("{text}."))];
+        return vec![row("ok", &check.name, &format!("{}.", check.passed_text))];
     }
 
     let mut lines = Vec::new();
@@ -128,7 +131,6 @@ struct FindingJson<'a> {
     text: &'a str,
     remedy: &'a str,
     command: &'a str,
-    added_in: &'a str,
 }
 
 fn check_json(check: &DoctorCheck) -> CheckJson<'_> {
@@ -137,7 +139,29 @@ fn check_json(check: &DoctorCheck) -> CheckJson<'_> {
         text: &finding.text,
         remedy: &finding.remedy,
         command: &finding.command,
-        added_in: &finding.added_in,
     });
     CheckJson { name: &check.name, goal: &check.goal, findings: findings.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_line_counts_all_findings_and_only_problems_fail() {
+        let check = |severities: &[&str]| {
+            let findings = severities.iter().map(|&severity| DoctorFinding {
+                severity: severity.to_owned(),
+                ..DoctorFinding::default()
+            });
+            DoctorCheck { findings: findings.collect(), ..DoctorCheck::default() }
+        };
+        let checks = [check(&[]), check(&["advice"]), check(&["critical", "advice", "warning"])];
+        assert_eq!(
+            summary(&checks),
+            "there are findings in 2 of 3 checks: 2 advice, 1 critical, 1 warning"
+        );
+        let problems: Vec<bool> = checks[2].findings.iter().map(is_problem).collect();
+        assert_eq!(problems, [true, false, true]);
+    }
 }

@@ -88,7 +88,8 @@ pub(crate) async fn probe(
     path: &str,
     limit: Duration,
 ) -> io::Result<ProbeResult> {
-    let response = tokio::time::timeout(limit, get(address, path)).await??;
+    let response =
+        tokio::time::timeout(limit, get(&address.to_string(), path, RESPONSE_BYTES_MAX)).await??;
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     Ok(match head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)) {
         Some("200") => ProbeResult::Passed(body.to_owned()),
@@ -107,10 +108,10 @@ pub(crate) fn reachable(mut address: SocketAddr) -> SocketAddr {
 }
 
 /// HTTP/1.0, so that the response is not chunked and ends with the connection.
-async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
+pub(crate) async fn get(address: &str, path: &str, bytes_max: u64) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
     let mut response = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    stream.take(bytes_max).read_to_end(&mut response).await?;
     Ok(String::from_utf8_lossy(&response).into_owned())
 }

@@ -15,7 +15,6 @@ use crate::client::remote::request_failure;
 use crate::client::remote::{Connection, read_token};
 use crate::environment::Environment;
 use crate::output::{self, Failure};
-use crate::pachctl::auth::login::start_login;
 
 #[derive(Debug, Args)]
 pub(crate) struct JobOptions {
@@ -105,14 +104,7 @@ async fn issuer(server: &Server) -> Result<String, Failure> {
     let discovery = discovery
         .await
         .map_err(|status| request_failure(server, "cannot get the issuer of", &status))?;
-    if let Some(issuer) = discovery.and_then(|it| it.issuer) {
-        return Ok(issuer);
-    }
-
-    // Release 0.6.0 tells its issuer only in the URL of a login.
-    let login_url = start_login(server).await?.login_url;
-    let issuer = login_url.split('?').next().and_then(|url| url.strip_suffix("/auth"));
-    issuer.map(str::to_owned).ok_or_else(|| failure(&ExchangeError::OtherProvider))
+    discovery.and_then(|it| it.issuer).ok_or_else(|| failure(&ExchangeError::OtherProvider))
 }
 
 fn failure(error: &ExchangeError) -> Failure {

@@ -7,7 +7,6 @@ pub mod arguments;
 mod audit;
 pub mod client;
 pub mod cluster;
-mod compat;
 mod connector;
 pub mod console;
 mod data_key;
@@ -98,15 +97,11 @@ pub enum Command {
     Receiver(receiver::Receiver),
     #[command(subcommand)]
     Connector(connector::Connector),
-    #[command(subcommand, hide = true)]
-    Fleet(compat::Fleet),
     Apply(apply::ApplyArgs),
     Diff(apply::DiffArgs),
     Export(apply::ExportArgs),
     #[command(subcommand)]
     Incident(incident::Incident),
-    #[command(subcommand, hide = true)]
-    Notification(compat::Notification),
     #[command(subcommand)]
     Audit(audit::Audit),
 }
@@ -147,12 +142,10 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Silence(command) => block_on(silence::run(command, &invocation)),
         Command::Receiver(command) => block_on(receiver::run(command, &invocation)),
         Command::Connector(command) => block_on(connector::run(command, &invocation)),
-        Command::Fleet(command) => block_on(command.run(&invocation)),
         Command::Apply(command) => block_on(apply::apply(command, &invocation)),
         Command::Diff(command) => block_on(apply::diff(command, &invocation)),
         Command::Export(command) => block_on(apply::export(command, &invocation)),
         Command::Incident(command) => block_on(incident::run(command, &invocation)),
-        Command::Notification(command) => block_on(receiver::run(command.into(), &invocation)),
         Command::Audit(command) => block_on(audit::run(command, &invocation)),
     }
 }

@@ -34,14 +34,13 @@ use super::replica::health::{
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::group_wait::wait_for_group;
 use crate::client::remote::{Format, Remote, request_failure};
-use crate::format::relative_time::milliseconds_between;
 use crate::format::table::properties;
 
 /// For the summary of the fleet, so that the command responds within a few seconds.
 pub const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Without a quorum, the fleet of an older state is shown with its age. Replicas have a lower limit.
 pub const STALENESS_MAX: Duration = Duration::from_hours(1);
-/// Clusters or incidents that a problem names.
+/// Incidents that a problem names.
 const SHOWN_MAX: u8 = 3;
 
 /// Print the state of the group, its license and the fleet. Clusters that do not work and open
@@ -105,10 +104,8 @@ impl ShowStatus {
             fetch_incidents(&server, timeout),
             ManagementOverview::fetch(&server)
         );
-        // An earlier release has no incidents, and a failure of both requests is reported below.
-        if let (Ok(_), Err(status)) = (&fleet, &incidents)
-            && status.code() != Code::Unimplemented
-        {
+        // A failure of both requests is reported below.
+        if let (Ok(_), Err(status)) = (&fleet, &incidents) {
             let failure = request_failure(&server, "cannot list the incidents of", status);
             output::write_stderr_line(&format!("warning: {}", failure.summary()));
         }
@@ -306,13 +303,7 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     let mut fleet = fleet.clone();
     subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
 
-    let counts = if fleet.liveness_counts.is_empty() {
-        // An earlier release counts only the states.
-        STATES.map(|state| (count(&fleet, state), state_name(state).to_lowercase())).to_vec()
-    } else {
-        counts_by_liveness(&fleet).to_vec()
-    };
-    let parts: Vec<String> = counts
+    let parts: Vec<String> = counts_by_liveness(&fleet)
         .into_iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, state)| format!("{count} {state}"))
@@ -341,11 +332,8 @@ fn problems(
     // Findings with the same command share a paragraph.
     let mut problems = Vec::<StatusProblem>::new();
     let mut findings: Vec<_> = health.findings.iter().collect();
-    let by_liveness = fleet.filter(|it| !it.liveness_counts.is_empty());
     let of_incidents = incidents.cloned().map(|mut response| {
-        response
-            .counts
-            .retain(|it| by_liveness.is_none() || Topic::of_alert(&it.alert) != Topic::Outage);
+        response.counts.retain(|it| fleet.is_none() || Topic::of_alert(&it.alert) != Topic::Outage);
         incident_problems(&response, &mut findings)
     });
     findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
@@ -356,71 +344,9 @@ fn problems(
         }
     }
 
-    if let Some(fleet) = by_liveness {
-        problems.extend(liveness_problems(fleet));
-        problems.extend(of_incidents.unwrap_or_default());
-    } else if let Some(of_incidents) = of_incidents {
-        problems.extend(of_incidents);
-        problems.extend(fleet.and_then(suppressed_problem));
-    } else {
-        problems.extend(fleet.map(fleet_problems).unwrap_or_default());
-    }
+    problems.extend(fleet.into_iter().flat_map(liveness_problems));
+    problems.extend(of_incidents.unwrap_or_default());
     problems
-}
-
-fn suppressed_problem(fleet: &SummaryResponse) -> Option<StatusProblem> {
-    let count = fleet.suppressed;
-    let verb = if count == 1 { "cluster is" } else { "clusters are" };
-    (count > 0).then(|| StatusProblem {
-        text: format!(
-            "{count} missing or lost {verb} not notified, such as during a silence or flapping"
-        ),
-        command: "muster cluster list --state missing,lost".to_owned(),
-    })
-}
-
-/// For a server that does not list its incidents.
-fn fleet_problems(fleet: &SummaryResponse) -> Vec<StatusProblem> {
-    let mut problems = Vec::new();
-    for disruption in &fleet.disruptions {
-        let (clusters, filter) = match disruption.region.as_str() {
-            "" => ("the fleet".to_owned(), String::new()),
-            region => (format!("region {region}"), format!(" --region {region}")),
-        };
-        problems.push(StatusProblem {
-            text: format!("most clusters of {clusters} have problems: check its network"),
-            command: format!("muster cluster list --state late,missing,lost{filter}"),
-        });
-    }
-    for state in [ClusterState::Lost, ClusterState::Missing] {
-        problems.extend(clusters_problem(fleet, state));
-    }
-    problems
-}
-
-/// Such as `2 clusters are LOST: payroll (6h04m), lab (3h20m)`.
-fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<StatusProblem> {
-    let count = count(fleet, state);
-    if count == 0 {
-        return None;
-    }
-    let name = state_name(state);
-    let since = |cluster: Cluster| {
-        let age = milliseconds_between(cluster.state_since.as_ref()?, fleet.time.as_ref()?);
-        Some(format!("{} ({})", cluster.id, format_duration(age)))
-    };
-    let clusters = Cluster::all(fleet.problems.clone())
-        .into_iter()
-        .filter(|it| it.state == state && !it.muted);
-    let mut shown: Vec<String> = clusters.take(SHOWN_MAX.into()).filter_map(since).collect();
-    if u64::try_from(shown.len()).is_ok_and(|shown| shown < count) {
-        shown.push("…".to_owned());
-    }
-    let verb = if count == 1 { "cluster is" } else { "clusters are" };
-    Some(StatusProblem {
-        text: format!("{count} {verb} {name}: {}", shown.join(", ")),
-        command: format!("muster cluster list --state {}", name.to_lowercase()),
-    })
 }
 
 #[derive(Serialize)]
@@ -516,7 +442,9 @@ fn upgrade_json(upgrade: &PendingUpgrade) -> UpgradeJson {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::v1::{ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount};
+    use muster_proto::v1::{
+        ClusterCount, Expiry, FleetIncident, IncidentCount, Liveness, LivenessCount,
+    };
     use serde_json::Value;
 
     use super::super::replica::health::tests::{group, report};
@@ -530,8 +458,14 @@ mod tests {
             clusters,
             ..ClusterCount::default()
         };
+        let alive = |liveness: Liveness, clusters| LivenessCount {
+            liveness: liveness.into(),
+            clusters,
+            ..LivenessCount::default()
+        };
         SummaryResponse {
             total: 10_000,
+            liveness_counts: vec![alive(Liveness::Unknown, 4), alive(Liveness::Up, 9_996)],
             counts: vec![
                 count(ClusterState::Healthy, "eu", 9_000),
                 count(ClusterState::Healthy, "us", 995),
@@ -539,8 +473,7 @@ mod tests {
                 count(ClusterState::Lost, "us", 4),
             ],
             problems: vec![lost("lab"), lost("web"), lost("x"), lost("y"), late("payroll")],
-            in_maintenance: 40,
-            disruptions: vec![Disruption { region: "us".to_owned(), since: ago(60) }],
+            silenced_clusters: Some(40),
             time: Some(NOW),
             ..SummaryResponse::default()
         }
@@ -561,16 +494,10 @@ mod tests {
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
             license:  ACTIVE, expires in 212d
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 silenced
+            clusters: 10000: 4 unknown, 9996 up; 40 of the 10000 silenced
 
             c does not respond: no connection
               try: muster replica describe
-
-            most clusters of region us have problems: check its network
-              try: muster cluster list --state late,missing,lost --region us
-
-            4 clusters are LOST: lab (2h49m), web (2h49m), x (2h49m), …
-              try: muster cluster list --state lost
         "#]]
         .assert_eq(&format_status(
             &group,
@@ -586,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn incidents_replace_the_problems_of_the_summary() {
+    fn incidents_about_outages_are_left_to_the_summary() {
         let mut incidents =
             muster_proto::v1::ListIncidentsResponse { time: Some(NOW), ..Default::default() };
         for (id, severity, alert, subject, total) in [
@@ -607,24 +534,15 @@ mod tests {
             incidents.counts.push(IncidentCount { alert, severity, incidents: total });
         }
         let group = group(vec![report("a", Some("a"))]);
-        let fleet = SummaryResponse { suppressed: 1, ..fleet() };
+        let fleet = fleet();
         expect![[r#"
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
             survives: no failure of a voter
             license:  NONE
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 silenced
-
-            critical: 1 cluster is UNKNOWN: payroll (2h49m)
-              try: muster incident describe 7
+            clusters: 10000: 4 unknown, 9996 up; 40 of the 10000 silenced
 
             warning: receiver pager fails (2h49m)
               try: muster incident describe 8
-
-            warning: 2 clusters are UNKNOWN: lab (2h49m), and 1 more
-              try: muster incident list
-
-            1 missing or lost cluster is not notified, such as during a silence or flapping
-              try: muster cluster list --state missing,lost
         "#]]
         .assert_eq(&format_status(
             &group,

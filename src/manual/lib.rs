@@ -42,26 +42,6 @@ pub fn file(path: &str) -> Option<&'static [u8]> {
     files().iter().find(|(known, _)| *known == path).map(|(_, content)| *content)
 }
 
-/// The former paths of pages, to which bookmarks and earlier releases link, with their present ones.
-const MOVED: [(&str, &str); 11] = [
-    ("guides/restore.md", "runbooks/recovery.md"),
-    ("reference/apply.md", "guides/apply.md"),
-    ("reference/backups.md", "guides/backups.md"),
-    ("reference/directories.md", "guides/remove-access.md"),
-    ("reference/fleet.md", "guides/fleet.md"),
-    ("reference/identity-provider.md", "guides/applications.md"),
-    ("reference/management.md", "guides/management.md"),
-    ("reference/migration.md", "guides/migration.md"),
-    ("reference/pachyderm-versions.md", "adoption.md"),
-    ("reference/problems.md", "runbooks/problems.md"),
-    ("reference/security.md", "guides/security.md"),
-];
-
-/// The present path of a page that has moved.
-pub fn moved_to(path: &str) -> Option<&'static str> {
-    MOVED.iter().find(|(former, _)| *former == path).map(|(_, present)| *present)
-}
-
 #[derive(Clone, Copy, Debug)]
 pub struct Page {
     /// Below `docs/`, such as `guides/backups.md`.
@@ -77,9 +57,7 @@ impl Page {
         })
     }
 
-    /// Also finds a page by a path that it had in an earlier release.
     pub fn at(path: &str) -> Option<Page> {
-        let path = moved_to(path).unwrap_or(path);
         Page::all().find(|page| page.path == path)
     }
 
@@ -124,8 +102,8 @@ mod tests {
         ] {
             assert_eq!(find(name).unwrap().heading, "A node is dead", "{name}");
         }
-        assert!(find("guides/restore").unwrap().is_whole_page());
-        assert!(find("a node").is_none() && find("guides/restore#none").is_none());
+        assert!(find("runbooks/recovery").unwrap().is_whole_page());
+        assert!(find("a node").is_none() && find("runbooks/recovery#none").is_none());
     }
 
     #[test]

@@ -123,13 +123,9 @@ fn incident_labels(incident: &Incident, event: &Event, origin: &Origin) -> Label
     labels.insert("region".to_owned(), incident.region.clone());
     labels.insert("tier".to_owned(), event.tier.clone());
 
-    // Incidents have no ID at feature level 2. The previous release may then lead again, and it
-    // does not send these labels, so the alert would change its identity.
-    if incident.id != 0 {
-        for label in &incident.labels {
-            let key = label.key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-            labels.insert(format!("label_{key}"), label.value.clone());
-        }
+    for label in &incident.labels {
+        let key = label.key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+        labels.insert(format!("label_{key}"), label.value.clone());
     }
 
     labels.retain(|_, value| !value.is_empty());

@@ -23,8 +23,7 @@ use muster_log::{
 };
 use muster_state::incidents::Incident;
 use muster_state::incidents::Recipient;
-use muster_state::level::Feature;
-use muster_state::notifications::{Route, name_of};
+use muster_state::notifications::name_of;
 use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
@@ -198,7 +197,6 @@ impl Dispatcher {
         };
         let mut deliveries = self.pace.pack_if_due(kind, &chains, clock, pack);
         if deliveries.is_empty()
-            && state.has(Feature::SeparateDeliveries)
             && let Some(chain) = self.retries.take_for_overtaking(&mut suspects, clock)
         {
             return packing::overtaking(&chain, |remainder| {
@@ -302,7 +300,7 @@ impl Dispatcher {
         let clock = Clock::of(state, now);
         self.update_reminder_parts(delivery, result.as_ref().err());
 
-        let record = match result {
+        match result {
             Ok(()) => {
                 if !delivery.messages.is_empty() {
                     self.retries.note_success(clock);
@@ -310,21 +308,11 @@ impl Dispatcher {
                 }
                 self.settle(state, receiver, delivery, None, now)
             }
-            Err(error)
-                if state.has(Feature::SeparateDeliveries)
-                    && self.is_permanent(receiver, delivery, error) =>
-            {
+            Err(error) if self.is_permanent(receiver, delivery, error) => {
                 self.settle(state, receiver, delivery, Some(error), now)
             }
             Err(error) => self.fail(receiver, delivery, error, clock),
-        };
-        if state.has(Feature::Incidents) {
-            return record;
         }
-
-        // The other fields need `Feature::Incidents`.
-        let RecordDeliveries { name, id, position, settled, disable, .. } = record;
-        RecordDeliveries { name, id, position, settled, disable, ..RecordDeliveries::default() }
     }
 
     /// Removes the part of a reminder that was accepted or rejected, and queues the halves of a
@@ -371,7 +359,7 @@ impl Dispatcher {
         refusal: Option<&SendError>,
         now: LogTime,
     ) -> RecordDeliveries {
-        let mut record = self.settle_notices(state, receiver, delivery, refusal);
+        let mut record = self.settle_notices(receiver, delivery, refusal);
 
         let has_plain_event = delivery.covers.iter().any(|cover| cover.notice.incident().is_none());
         if has_plain_event {
@@ -399,13 +387,11 @@ impl Dispatcher {
     /// lists which of them were accepted and which were skipped.
     fn settle_notices(
         &mut self,
-        state: &State,
         receiver: &ReceiverRecord,
         delivery: &Delivery,
         refusal: Option<&SendError>,
     ) -> RecordDeliveries {
-        let is_undeliverable = state.has(Feature::RepeatedMail)
-            && matches!(refusal, Some(SendError::Undeliverable(_)));
+        let is_undeliverable = matches!(refusal, Some(SendError::Undeliverable(_)));
         let overtaken = delivery.overtakes.iter().map(|notice| (notice, Some(OVERTAKEN)));
         let covered = delivery.covers.iter().map(|notice| (notice, refusal.map(SendError::text)));
 
@@ -564,13 +550,6 @@ fn kind_of(receiver: &ReceiverRecord) -> ReceiverKind {
 
 /// The open incidents of an Alertmanager, and those that have just ended and not started again.
 fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc<Incident>> {
-    if !state.has(Feature::Incidents) {
-        let route = Route::of(receiver);
-        let matches =
-            |it: &Arc<Incident>| route.as_ref().is_some_and(|route| route.matches(it, None));
-        return state.open_incidents().filter(matches).collect();
-    }
-
     let incidents = state.incidents();
     let recipient = Recipient::new(receiver, None);
     let current = incidents.iter().filter(|incident| {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use muster_base::license::CodeError;
-use muster_base::release::Release;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller, Internal, Rejection};
 use tokio::time::Instant;
@@ -22,8 +21,6 @@ pub struct Call {
     /// Only used by reads.
     pub consistency: ReadConsistency,
     pub origin: CallOrigin,
-    /// `None` unless the client is Muster's command line or agent.
-    pub client_release: Option<Release>,
 }
 
 /// The consistency that a read requires.
@@ -38,11 +35,6 @@ pub enum ReadConsistency {
 }
 
 impl Call {
-    /// Whether the client is an older Muster program, which ignores the fields that `release` added.
-    pub fn is_client_before(&self, release: Release) -> bool {
-        self.client_release.is_some_and(|client| client < release)
-    }
-
     /// A request without credentials.
     pub fn anonymous(deadline: Instant) -> Call {
         let caller = Caller { who: Some(Who::Anonymous(Anonymous {})) };
@@ -63,7 +55,6 @@ impl Call {
             deadline,
             consistency: ReadConsistency::Linearizable,
             origin: CallOrigin::default(),
-            client_release: None,
         }
     }
 

@@ -422,7 +422,6 @@ impl Replica {
 
     /// Whether the process works; if not, a restart helps.
     pub fn is_live(&self) -> bool {
-        let status = self.group.status();
-        status.tick_age < TICK_AGE_MAX && !status.superseded
+        self.group.status().tick_age < TICK_AGE_MAX
     }
 }

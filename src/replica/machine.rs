@@ -14,6 +14,7 @@ impl StateMachine for Machine {
     type View = State;
 
     const FORMAT: u32 = level::NEWEST;
+    const FLOOR: u32 = level::FLOOR;
 
     fn empty() -> Machine {
         let mut machine = Machine::default();

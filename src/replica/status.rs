@@ -13,8 +13,7 @@ use muster_base::net::error_reason::ErrorReason;
 use muster_base::net::rate_limits::retry;
 use muster_log::{LicenseState, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
-use muster_state::State;
-use muster_state::level::{Feature, HOW_TO_RAISE};
+use muster_state::level::HOW_TO_RAISE;
 use tonic::{Code, Status};
 
 use super::staleness;
@@ -110,15 +109,6 @@ fn not_done_status(reason: NotDone) -> Status {
         NotDone::TooLarge => ErrorReason::RequestTooLarge
             .attach_to(Status::resource_exhausted("the request is too large, nothing was done")),
     }
-}
-
-/// Refuses a request while the group lacks its feature. `what` names that feature for the user.
-pub fn require_feature(state: &State, feature: Feature, what: &str) -> Result<(), Status> {
-    if state.has(feature) {
-        return Ok(());
-    }
-    let level = feature.level();
-    Err(Status::failed_precondition(format!("{what} needs feature level {level}: {HOW_TO_RAISE}")))
 }
 
 #[expect(clippy::too_many_lines, reason = "a few lines for each rejection")]

@@ -70,6 +70,12 @@ pub(crate) enum ServeError {
     DrillOnRealData(PathBuf),
     #[error("join request rejected: {0}")]
     JoinRejected(String),
+    #[error(
+        "replica {peer} runs Muster {version}, and keeps the group at a feature level that is too \
+         old for this release: go back to that version here, and upgrade and finalize one release at \
+         a time; or stop all replicas, upgrade them, and start them together"
+    )]
+    ReleaseSkipped { peer: String, version: String },
     #[error(transparent)]
     Start(#[from] StartError),
     #[error("the replica has joined the group with a new ID, and must be started again")]
@@ -126,6 +132,7 @@ impl ServeError {
             | ServeError::DataOfDrill(_)
             | ServeError::DrillOnRealData(_)
             | ServeError::JoinRejected(_)
+            | ServeError::ReleaseSkipped { .. }
             | ServeError::Restore(_)
             | ServeError::GroupExists(_)
             | ServeError::Bootstrap(

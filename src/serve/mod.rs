@@ -11,6 +11,7 @@ mod diagnostics;
 mod drill;
 mod error;
 mod expiry;
+mod floor;
 mod join;
 mod listeners;
 mod login_clock;
@@ -57,13 +58,13 @@ use muster_base::runtime::supervisor::Policy::{Essential, Restartable};
 use muster_base::runtime::supervisor::{Supervisor, TaskFailure};
 use muster_base::runtime::telemetry;
 use muster_base::runtime::watchdog::RuntimeWatchdog;
-use muster_cluster::group::{ExclusionHandler, GroupExit};
+use muster_cluster::group::{ExclusionHandler, Group, GroupExit};
 use muster_cluster::net::Exclusion;
 use muster_config::{Config, Settings};
 use muster_monitoring::gauges;
 use muster_monitoring::gauges::FleetScanner;
 use muster_replica::health::Check;
-use muster_replica::{ActivationCodeCipher, Node, Reader, Replica};
+use muster_replica::{ActivationCodeCipher, Machine, Node, Reader, Replica};
 use muster_web::ops;
 use muster_web::ops::Ops;
 use tokio::net::TcpListener;
@@ -203,13 +204,15 @@ async fn start(
         Box::pin(outdated_data::admission(&config, first.empty_replica().ok(), exclusion));
     let starting =
         Box::pin(startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded));
-    let (group, group_end) = tokio::select! {
+    let (group, mut group_end) = tokio::select! {
         started = starting => started?,
         admission = readmission => {
             outdated_data::replace(&config, &admission?)?;
             return Err(ServeError::NewIdentity);
         }
     };
+
+    wait_for_floor(&group, &mut group_end, &ops, systemd).await?;
 
     let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
@@ -281,6 +284,27 @@ async fn start(
     Ok(Running { server, live, group_end, tasks, servers, audit_sink, ops_server })
 }
 
+async fn wait_for_floor(
+    group: &Group<Machine>,
+    group_end: &mut GroupExit,
+    ops: &Ops,
+    systemd: &SystemdNotifier,
+) -> Result<(), ServeError> {
+    let report = |reason: &str| {
+        if ops.start_status() != reason {
+            tracing::info!("{reason}");
+            ops.set_start_status(reason.to_owned());
+            systemd.enter(Phase::OutOfService(reason.to_owned()));
+        }
+    };
+    tokio::select! {
+        reached = floor::wait(group, report) => reached,
+        end = group_end => {
+            Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason })
+        }
+    }
+}
+
 /// Shows in the probes and in systemd's status why a process stays out of its group.
 fn report_exclusion(
     ops: Ops,
@@ -289,7 +313,7 @@ fn report_exclusion(
     let (sender, receiver) = watch::channel(None);
     let handler = move |exclusion, reason: &str| {
         ops.set_start_status(reason.to_owned());
-        systemd.enter(Phase::Excluded(reason.to_owned()));
+        systemd.enter(Phase::OutOfService(reason.to_owned()));
         sender.send_replace(Some(exclusion));
     };
     (Box::new(handler), receiver)

@@ -23,8 +23,8 @@ pub(super) enum Phase {
     Loading,
     /// A first start waits for the initial replicas, or for the group that it joins.
     WaitingForPeers(Ops),
-    /// The data folder is a copy, or has gone back in time.
-    Excluded(String),
+    /// The data folder is a copy, has gone back in time, or waits for its upgrade.
+    OutOfService(String),
     Serving(Replica),
     Stopping,
 }
@@ -130,7 +130,7 @@ impl ServiceState {
         let (mut status, is_started) = match &self.phase {
             Phase::Loading => ("loading the data directory".to_owned(), false),
             Phase::WaitingForPeers(ops) => (first_start_text(&ops.start_status()), has_waited),
-            Phase::Excluded(reason) => (format!("out of service: {reason}"), has_waited),
+            Phase::OutOfService(reason) => (format!("out of service: {reason}"), has_waited),
             Phase::Serving(replica) => match replica.readiness_failure() {
                 None => (role_text(replica), true),
                 Some(problem) => (format!("not ready: {problem}"), has_waited),

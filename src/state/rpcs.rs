@@ -101,6 +101,17 @@ const POLICIES: usize = USUAL + 2 * limits::POLICIES_MAX * limits::POLICY_BYTES_
 /// Fits the maximum number of member names, each with its length prefix.
 const NAMES: usize = SMALL + limits::MEMBERS_PER_COMMAND_MAX * (limits::PRINCIPAL_BYTES_MAX + 4);
 
+impl Rpc {
+    /// Whether it can change the group. The audit log also records a sign-in and downloads like
+    /// changes, but a person needs them to read.
+    pub fn is_change(&self) -> bool {
+        let for_reading = [AUTH_AUTHENTICATE, REPLICA_DIAGNOSTICS, REPLICA_FETCH_SNAPSHOT];
+        self.audit == AuditPolicy::Always
+            && self.action.is_some_and(|action| !action.is_read)
+            && for_reading.iter().all(|rpc| rpc.path != self.path)
+    }
+}
+
 pub fn find(path: &str) -> Option<&'static Rpc> {
     RPCS.iter().find(|rpc| rpc.path == path)
 }

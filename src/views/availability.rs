@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use muster_proto::v1::{Availability, ClusterReport, ReportResponse};
+use muster_proto::v1::{ClusterReport, ReportResponse};
 use muster_text::{csv, parse_time};
 use prost_types::{Duration, Timestamp};
 
@@ -20,11 +20,6 @@ pub fn parse_month(text: &str) -> Result<Range<Timestamp>, &'static str> {
 
 pub fn milliseconds(duration: Option<Duration>) -> Option<u64> {
     std::time::Duration::try_from(duration?).ok()?.as_millis().try_into().ok()
-}
-
-/// A server of an earlier release cannot tell confirmed downtime from silence, and reports their sum.
-pub fn confirmed_downtime(availability: &Availability) -> Option<Duration> {
-    availability.confirmed_downtime.or(availability.downtime)
 }
 
 /// The state of the cluster now, or `DELETED`.

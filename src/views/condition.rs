@@ -22,7 +22,7 @@ pub const LIVENESSES: [(Liveness, ClusterState); 3] = [
 
 #[derive(Clone, Debug)]
 pub struct Condition {
-    /// Such as `down: object store for 4m10s`. It is empty if the server's release has no liveness.
+    /// Such as `down: object store for 4m10s`. It is empty if the liveness is not known to this release.
     pub summary: String,
     /// The summary without the liveness and the component, such as `for 4m10s`. Empty without an outage.
     pub detail: String,

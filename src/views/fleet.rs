@@ -16,9 +16,9 @@ pub const STATES: [ClusterState; 6] = [
     ClusterState::Healthy,
 ];
 
-/// The clusters that a silence covers. An older server counts only those in maintenance.
+/// The clusters that a silence covers.
 pub fn silenced_clusters(summary: &SummaryResponse) -> u64 {
-    summary.silenced_clusters.unwrap_or(summary.in_maintenance).min(cluster_total(summary))
+    summary.silenced_clusters.unwrap_or_default().min(cluster_total(summary))
 }
 
 /// Without Muster's own registration.
@@ -47,7 +47,7 @@ pub fn subtract_own_registration(
     counts.retain(|part| part.clusters > 0);
 }
 
-/// Such as `LATE`; empty for an older release, which does not evaluate the health.
+/// Such as `LATE`; empty for an unknown state.
 pub fn state_name(state: ClusterState) -> &'static str {
     if state == ClusterState::Unspecified {
         return "";
@@ -55,7 +55,7 @@ pub fn state_name(state: ClusterState) -> &'static str {
     state.as_str_name().trim_start_matches("CLUSTER_STATE_")
 }
 
-/// `up`, `down` or `unknown`; empty for an older release.
+/// `up`, `down` or `unknown`; empty for a value that this release does not know.
 pub fn liveness_name(liveness: Liveness) -> &'static str {
     match liveness {
         Liveness::Unspecified => "",
@@ -75,8 +75,7 @@ pub fn probe_outcome_name(outcome: ProbeOutcome) -> &'static str {
 }
 
 /// Why a cluster has no results of probes.
-pub const NO_PROBES: &str =
-    "not checked: this needs an agent of release 0.7.0 or later, and a finalized upgrade of Muster";
+pub const NO_PROBES: &str = "not checked: no agent has reported any";
 
 pub fn source_name(source: IntervalSource) -> &'static str {
     match source {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_proto::v1::{
-    AccessPolicy, ClusterCondition, ClusterManagement, DriftKind, PolicyDrift, PolicyPlan, UserLock,
+    AccessPolicy, ClusterCondition, ClusterManagement, DriftKind, PolicyDrift, UserLock,
 };
 use prost_types::Timestamp;
 
@@ -102,16 +102,6 @@ pub fn policy_fields(policy: &AccessPolicy) -> [(&'static str, String); 6] {
 
 pub fn end_text(policy: &AccessPolicy) -> String {
     if policy.end.is_none() { "never".to_owned() } else { crate::fleet::rfc3339(policy.end) }
-}
-
-/// None unless the policy has an end that some of its agents cannot keep by themselves.
-pub fn old_agents_text(plan: &PolicyPlan) -> Option<String> {
-    let clusters = plan.old_agents.as_ref().filter(|clusters| clusters.total > 0)?;
-    let ids: Vec<String> = clusters.clusters.iter().map(|cluster| cluster.id.clone()).collect();
-    Some(format!(
-        "agents older than 0.6.0 revoke expired roles only while connected to Muster, in {}",
-        crate::effects::clusters_text(clusters.total, &ids, 0)
-    ))
 }
 
 /// Such as `region=eu,team=data`.

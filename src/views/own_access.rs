@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{
-    FoldedRole, GetOwnAccessResponse, Liveness, OtherCluster, OwnCluster, OwnRole, OwnRoleState,
-    PlannedMaintenance, UnreportedCluster,
+    FoldedRole, GetOwnAccessResponse, Liveness, OwnCluster, OwnRole, OwnRoleState,
 };
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::auth::user_name::UserName;
@@ -152,24 +151,6 @@ pub fn other_rows(access: &GetOwnAccessResponse) -> Vec<ClusterRow> {
     }
     rows.sort_by(|a, b| a.id.cmp(&b.id));
     rows
-}
-
-/// Derives the fields that a server of release 0.10.0 does not send.
-pub fn complete(mut access: GetOwnAccessResponse) -> GetOwnAccessResponse {
-    if access.others.is_empty() {
-        let others = access.unreported.iter().cloned().map(|UnreportedCluster { id, address }| {
-            OtherCluster { id, address, is_unreported: true, ..OtherCluster::default() }
-        });
-        access.others = others.collect();
-    }
-    for cluster in access.clusters.iter_mut().filter(|it| it.folded_roles.is_empty()) {
-        cluster.folded_roles = fold_roles(&cluster.roles);
-        if cluster.next_maintenance_start.is_some() {
-            let (start, end) = (cluster.next_maintenance_start, cluster.next_maintenance_end);
-            cluster.planned_maintenances.push(PlannedMaintenance { start, end });
-        }
-    }
-    access
 }
 
 #[cfg(test)]

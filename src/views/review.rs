@@ -15,7 +15,6 @@ pub enum ReviewFinding {
     AdminOutsidePolicy,
     AllUsers,
     TokenWithoutExpiry,
-    UnreliableMembership,
 }
 
 impl ReviewFinding {
@@ -25,7 +24,6 @@ impl ReviewFinding {
             ReviewFinding::AdminOutsidePolicy => "admin-outside-policy",
             ReviewFinding::AllUsers => "all-users",
             ReviewFinding::TokenWithoutExpiry => "token-without-expiry",
-            ReviewFinding::UnreliableMembership => "unreliable-membership",
         };
         row.findings.push(name.to_owned());
     }
@@ -38,7 +36,6 @@ pub fn finding_text(name: &str) -> &str {
         "admin-outside-policy" => "administrator without a policy",
         "all-users" => "applies to all users",
         "token-without-expiry" => "has a token that never expires",
-        "unreliable-membership" => "group reported by an outdated agent",
         unknown => unknown,
     }
 }

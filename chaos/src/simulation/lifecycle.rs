@@ -57,6 +57,7 @@ impl Simulation {
             initial_voters: founders,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            state_floor: 1,
             loaded_state_format: 1,
             defers_upgrade: false,
             seed,

@@ -131,6 +131,7 @@ impl Process {
             initial_voters,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            state_floor: 1,
             loaded_state_format: 1,
             defers_upgrade: false,
             seed: id.0,
@@ -179,7 +180,7 @@ impl Process {
             replica: self.replica,
             process: self.id,
             incarnation: self.incarnation,
-            log_end: Some(self.core.log_extent().end),
+            log_end: self.core.log_extent().end,
         }
     }
 

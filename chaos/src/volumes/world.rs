@@ -325,7 +325,6 @@ impl World {
                 process.inbox.push(Input::PeerUp(peer));
                 return;
             }
-            Err(RejectionReason::OldIncarnation) => return,
             Err(RejectionReason::OldData) => SECONDS,
             Err(RejectionReason::OtherProcess) => 10 * SECONDS,
         };

@@ -18,16 +18,13 @@ pub struct Caller {
     pub replica: ReplicaId,
     pub process: ProcessId,
     pub incarnation: u64,
-    /// Releases before 0.6.0 do not tell it.
-    pub log_end: Option<u64>,
+    pub log_end: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionReason {
     /// Its log lacks entries that the replica has stored.
     OldData,
-    /// An earlier release has not started more often than the process that is known.
-    OldIncarnation,
     /// Another process of the replica is connected.
     OtherProcess,
 }
@@ -66,18 +63,15 @@ impl KnownProcess {
     fn rejection_reason(&self, caller: Caller, now: Duration) -> Option<RejectionReason> {
         if mutant!(LaterProcessWins) {
             return (caller.incarnation < self.incarnation)
-                .then_some(RejectionReason::OldIncarnation);
+                .then_some(RejectionReason::OtherProcess);
         }
 
         // This also applies to the known process: a snapshot of a machine can include its memory.
-        if caller.log_end.is_some_and(|end| end < self.stored) {
+        if caller.log_end < self.stored {
             return Some(RejectionReason::OldData);
         }
         if self.is(caller) {
             return None;
-        }
-        if caller.log_end.is_none() && caller.incarnation <= self.incarnation {
-            return Some(RejectionReason::OldIncarnation);
         }
         (now < self.present_until).then_some(RejectionReason::OtherProcess)
     }

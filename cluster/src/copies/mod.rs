@@ -7,7 +7,7 @@
 //! 1. Before it takes part in anything, it asks all addresses that it knows ([`StartCheck`]). If
 //!    nobody answers, it starts, and keeps asking until somebody does.
 //! 2. Each peer compares its hello with what it remembers of the replica ([`KnownReplicas`]). That
-//!    stops a process which has got past the first check, or is of an earlier release.
+//!    stops a process which has got past the first check.
 //!
 //! With an empty or outdated disk, a process can only join under a new ID. [`Newcomers`] decides when.
 //!
@@ -27,11 +27,6 @@ pub use start_check::{Answer, StartCheck, StartDecision};
 /// A random number for each start. Two copies of a folder can have the same incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessId(pub u64);
-
-impl ProcessId {
-    /// Releases before 0.6.0 send none.
-    pub const UNKNOWN: ProcessId = ProcessId(0);
-}
 
 /// How far the log of a replica reaches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

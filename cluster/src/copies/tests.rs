@@ -6,7 +6,7 @@ use crate::types::ReplicaId;
 const A: ReplicaId = ReplicaId(1);
 const B: ReplicaId = ReplicaId(2);
 const ORIGINAL: Caller =
-    Caller { replica: A, process: ProcessId(10), incarnation: 4, log_end: Some(100) };
+    Caller { replica: A, process: ProcessId(10), incarnation: 4, log_end: 100 };
 const NEXT: Caller = Caller { process: ProcessId(11), incarnation: 5, ..ORIGINAL };
 
 fn at(seconds: u64) -> Duration {
@@ -63,25 +63,9 @@ fn a_process_keeps_its_place_until_it_closes_or_falls_silent() {
 #[test]
 fn a_shorter_log_is_refused_even_from_the_same_process() {
     for caller in [ORIGINAL, NEXT] {
-        let set_back = Caller { log_end: Some(99), ..caller };
+        let set_back = Caller { log_end: 99, ..caller };
         assert_eq!(peer().admit(set_back, at(100)), Err(RejectionReason::OldData));
     }
-}
-
-#[test]
-fn an_earlier_release_needs_a_later_incarnation_and_a_free_place() {
-    let old = |incarnation| Caller {
-        process: ProcessId::UNKNOWN,
-        incarnation,
-        log_end: None,
-        ..ORIGINAL
-    };
-    assert_eq!(peer().admit(old(4), at(100)), Err(RejectionReason::OldIncarnation));
-    assert_eq!(peer().admit(old(5), at(1)), Err(RejectionReason::OtherProcess));
-
-    let mut known = peer();
-    assert_eq!(known.admit(old(5), at(100)), Ok(()));
-    assert_eq!(known.admit(old(5), at(100)), Ok(()), "its second lane");
 }
 
 #[test]
@@ -91,7 +75,7 @@ fn a_restarted_replica_learns_from_its_peers() {
         restarted.adopt(peer_record, at(0));
     }
     assert_eq!(restarted.admit(NEXT, at(1)), Err(RejectionReason::OtherProcess));
-    let set_back = Caller { log_end: Some(99), ..NEXT };
+    let set_back = Caller { log_end: 99, ..NEXT };
     assert_eq!(restarted.admit(set_back, at(100)), Err(RejectionReason::OldData));
     assert_eq!(restarted.admit(ORIGINAL, at(1)), Ok(()));
 }

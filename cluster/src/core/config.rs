@@ -12,6 +12,8 @@ pub struct CoreConfig {
     pub members: Vec<GroupMember>,
     /// The newest format of the state machine that this release supports.
     pub state_format: u32,
+    /// See [`crate::state_machine::StateMachine::FLOOR`].
+    pub state_floor: u32,
     /// The format of the state with which this replica has started. A restored group has it before
     /// its log has a format entry.
     pub loaded_state_format: u32,

@@ -3,7 +3,7 @@
 //! A message from a peer proves only that the peer can speak. It takes a response to prove that it also
 //! hears. Followers respond to the leader's heartbeats, and all members to each other's pings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Core;
 use crate::types::ReplicaId;
@@ -37,8 +37,6 @@ impl Contact {
 pub(super) struct Contacts {
     messages: BTreeMap<ReplicaId, u64>,
     responses: BTreeMap<ReplicaId, u64>,
-    /// The peers that have sent a ping. Release 0.1.0 neither sends pings nor responds to them.
-    pinging: BTreeSet<ReplicaId>,
 }
 
 impl Contacts {
@@ -50,27 +48,20 @@ impl Contacts {
         self.responses.insert(from, tick);
     }
 
-    pub(super) fn note_ping(&mut self, from: ReplicaId) {
-        self.pinging.insert(from);
-    }
-
     /// Usually the peer has exited. If it has not, its next message shows that.
     pub(super) fn note_disconnected(&mut self, peer: ReplicaId) {
         self.messages.remove(&peer);
         self.responses.remove(&peer);
-        self.pinging.remove(&peer);
     }
 
     pub(super) fn retain(&mut self, is_member: impl Fn(&ReplicaId) -> bool) {
         self.messages.retain(|id, _| is_member(id));
         self.responses.retain(|id, _| is_member(id));
-        self.pinging.retain(|id| is_member(id));
     }
 }
 
 impl Core {
-    /// `None` if the lack of a response proves nothing: this replica has only just started, or the
-    /// peer does not know pings.
+    /// `None` if the lack of a response proves nothing: this replica has only just started.
     pub(super) fn contact_with(&self, peer: ReplicaId) -> Option<Contact> {
         let lifetime_min = LIFETIME_MIN_US / self.config.membership_policy.tick_us.max(1);
         let lifetime = (ELECTION_TIMEOUTS_MAX * self.election_ticks()).max(lifetime_min);
@@ -83,8 +74,7 @@ impl Core {
             return None;
         }
         if self.contacts.messages.get(&peer).is_some_and(is_recent) {
-            let knows_pings = self.contacts.pinging.contains(&peer);
-            return knows_pings.then_some(Contact::OnlyInbound);
+            return Some(Contact::OnlyInbound);
         }
         Some(Contact::Silent)
     }

@@ -85,8 +85,6 @@ impl Core {
     }
 
     pub(super) fn handle_ping(&mut self, from: ReplicaId, sent_us: u64, out: &mut Vec<Output>) {
-        self.contacts.note_ping(from);
-
         // Peers request snapshots by this index. The state of a replica that cannot serve may be wrong.
         let can_serve = self.impairment < Impairment::FAILS_ALL_REQUESTS;
         let applied = if can_serve { self.snapshots.applied_index() } else { 0 };

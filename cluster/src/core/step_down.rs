@@ -59,7 +59,6 @@ impl Core {
         }
     }
 
-    /// Releases before 0.11.0 ignore the announcement, and wait for their election timeout.
     pub(super) fn announce_step_down(&self, out: &mut Vec<Output>) {
         for peer in self.membership.record.members.keys().filter(|id| **id != self.config.me) {
             out.push(Output::control(*peer, Kind::SteppedDown(self.node.raft.term)));

@@ -170,6 +170,10 @@ impl<M: StateMachine> Runner<M> {
             let format = record.formats.group.max(record.formats.state);
             self.writer.send(WriteJob::RaiseFormat(format)).ok()?;
         }
+        // A later start then needs no older rules, and can serve without a leader.
+        if record.formats != self.shared.record.borrow().formats {
+            self.shared.inbox.push(Input::SaveSnapshot { ticket: 0 });
+        }
 
         // Flush first: removed members must still receive the reason for their disconnection.
         self.peers.flush(mem::take(&mut self.unflushed_lanes));

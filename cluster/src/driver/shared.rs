@@ -79,9 +79,6 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) exit: ExitNotifier,
     /// Returns the status of this replica, for peers that request it.
     pub(crate) status_report: OnceLock<StatusReport>,
-    /// Peers of a release before 0.6.0 that have accepted a later incarnation of the same data
-    /// folder instead of this process.
-    pub(crate) rejected_by: Mutex<BTreeSet<ReplicaId>>,
     /// No clients should be routed to this replica until then, as it will be removed.
     pub(crate) leaving_until: Mutex<Option<Instant>>,
 }
@@ -174,7 +171,6 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
     }
 
     fn up(&self, peer: ReplicaId) {
-        self.0.rejected_by.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
         self.0.inbox.push(Input::PeerUp(peer));
     }
 
@@ -208,10 +204,6 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
              not serve requests if it is still the case"
         );
         self.0.stop(ReplicaExit { exit_code: EXIT_EXCLUDED, reason });
-    }
-
-    fn newer_incarnation_seen(&self, peer: ReplicaId) {
-        self.0.rejected_by.lock().unwrap_or_else(PoisonError::into_inner).insert(peer);
     }
 
     fn task_panicked(&self, name: &'static str) {

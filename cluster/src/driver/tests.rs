@@ -370,7 +370,9 @@ async fn a_failed_snapshot_does_not_stop_the_replica() {
     let me = party.leader().await;
     write(&party.group(me), "tick").await;
     let snapshots = party.folder.path().join(me.to_string()).join("snapshots");
-    std::fs::remove_dir(&snapshots).unwrap();
+    // This also waits for the snapshot that follows the first rise of the formats.
+    party.group(me).save_snapshot().await.unwrap();
+    std::fs::remove_dir_all(&snapshots).unwrap();
     let refused = party.group(me).save_snapshot().await.unwrap_err();
     assert_eq!(refused, SaveError::NotWritten);
     write(&party.group(me), "tick").await;

@@ -42,7 +42,7 @@ const RECORD_FORMAT: u32 = 1;
 /// The newest format of a folder. It follows the formats of the group, so that an older release
 /// refuses a log with entries that it does not know. Only the incarnation record has it, which every
 /// release reads before it changes anything.
-pub const FORMAT: u32 = 11;
+pub const FORMAT: u32 = 12;
 
 /// The identity of a data folder. Written once, before all other data, and never changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,6 +154,11 @@ pub fn create(path: &Path) -> io::Result<()> {
 /// effect then.
 pub fn has_identity(path: &Path) -> bool {
     path.join(IDENTITY).is_file()
+}
+
+/// The format of a folder, which is the feature level that its replica has reached. It may be in use.
+pub fn stored_format(path: &Path) -> Option<u32> {
+    Some(read::<IncarnationRecord>(&path.join(INCARNATION), path).ok()??.format)
 }
 
 /// The name of the replica whose data is in a folder.

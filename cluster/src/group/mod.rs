@@ -155,8 +155,6 @@ pub struct GroupStatus {
     pub missing_entries: u64,
     /// The chunks that have arrived of a snapshot that this replica is receiving.
     pub snapshot_chunks: Option<u64>,
-    /// Peers of a release before 0.6.0 have accepted a copy of the data folder instead.
-    pub superseded: bool,
     pub formats: Formats,
     /// The timeouts in use.
     pub election_timeout: Duration,
@@ -448,11 +446,6 @@ impl<M: StateMachine> Group<M> {
                 * saturating_cast::<u32>(status.core.ticks_without_leader_contact),
             missing_entries: status.core.missing_entries,
             snapshot_chunks: status.core.snapshot_chunks,
-            superseded: !shared
-                .rejected_by
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .is_empty(),
             formats: status.core.formats,
             election_timeout: self.inner.timers.tick * status.core.timeouts.election,
             heartbeat_interval: self.inner.timers.tick * status.core.timeouts.heartbeat,

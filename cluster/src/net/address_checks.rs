@@ -31,11 +31,9 @@ pub(super) struct AddressChecks {
 impl AddressChecks {
     pub(super) fn note_hello(&self, hello: &Hello) {
         let peer = ReplicaId(hello.replica);
-        if hello.checks_addresses {
-            self.announced.send_modify(|announced| {
-                announced.insert(peer, hello.address.clone());
-            });
-        }
+        self.announced.send_modify(|announced| {
+            announced.insert(peer, hello.address.clone());
+        });
     }
 
     /// The address that a peer announces in place of its recorded one, while nobody answers there.
@@ -107,8 +105,7 @@ impl PeerConnections {
 }
 
 impl Peers {
-    /// The peers that have connected to this replica at the address that it announces. A release before
-    /// 0.10.0 is never among them, because it does not tell which address it has used.
+    /// The peers that have connected to this replica at the address that it announces.
     pub(crate) fn address_witnesses(&self) -> Vec<ReplicaId> {
         self.shared.connections.address_checks.witnesses().iter().copied().collect()
     }

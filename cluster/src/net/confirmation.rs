@@ -52,19 +52,12 @@ impl PeerConnections {
             .collect();
 
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
-        // Older releases do not respond to this request. They are ignored, unless no other release
-        // responds.
-        let mut has_older_release = false;
-        let mut is_denied = false;
         while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
-            match response.ok().filter(|response| self.is_of_this_group(response)) {
-                Some(InfoResponse { is_member: Some(true), .. }) => return true,
-                Some(InfoResponse { is_member: Some(false), .. }) => is_denied = true,
-                Some(InfoResponse { is_member: None, .. }) => has_older_release = true,
-                None => {}
+            if response.is_ok_and(|it| self.is_of_this_group(&it) && it.is_member == Some(true)) {
+                return true;
             }
         }
-        has_older_release && !is_denied
+        false
     }
 
     fn is_of_this_group(&self, response: &InfoResponse) -> bool {

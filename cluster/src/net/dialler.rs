@@ -74,13 +74,13 @@ impl Dialler {
             }
 
             let end = match opened {
-                Ok((channel, welcome)) => {
+                Ok(channel) => {
                     pause = RETRY_DELAY_MIN;
                     logged.clear();
                     excluded_since = None;
                     let (from_peer, to_peer) = tokio::io::split(channel.into_inner());
-                    let writer = ConnectionWriter::new(to_peer, sent.clone(), welcome.decompresses);
-                    self.use_connection(from_peer, writer, &welcome).await
+                    let writer = ConnectionWriter::new(to_peer, sent.clone());
+                    self.use_connection(from_peer, writer).await
                 }
                 Err(error) => Err(error),
             };
@@ -105,11 +105,7 @@ impl Dialler {
     }
 
     /// The timeout does not include the DNS lookup, which takes seconds if a DNS server is down.
-    async fn open(
-        &self,
-        address: &str,
-        timeout: Duration,
-    ) -> Result<(Channel, Welcome), ConnectionError> {
+    async fn open(&self, address: &str, timeout: Duration) -> Result<Channel, ConnectionError> {
         if address.is_empty() {
             return Err(ConnectionError::NoAddress);
         }
@@ -119,10 +115,7 @@ impl Dialler {
         opened.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
-    async fn handshake(
-        &self,
-        target: &ResolvedAddress<'_>,
-    ) -> Result<(Channel, Welcome), ConnectionError> {
+    async fn handshake(&self, target: &ResolvedAddress<'_>) -> Result<Channel, ConnectionError> {
         let tls = self.connections.local.tls.as_ref();
         let mut channel = connection::dial(target, &self.peer.name, tls).await?;
         let hello = self.connections.hello(self.peer.id, self.lane);
@@ -134,7 +127,7 @@ impl Dialler {
         if !PROTOCOL.contains(&welcome.protocol) {
             return Err(ConnectionError::Rejected(Reason::Version));
         }
-        Ok((channel, welcome))
+        Ok(channel)
     }
 
     /// Sends the queued messages over a new connection until it breaks or the replica shuts down.
@@ -142,15 +135,14 @@ impl Dialler {
         &self,
         from_peer: ReadHalf<Box<dyn ByteStream>>,
         writer: ConnectionWriter,
-        welcome: &Welcome,
     ) -> Result<(), ConnectionError> {
         self.connected(writer);
         let events = self.connections.local.events.as_ref();
         let end = tokio::select! {
             error = self.write_until_broken() => Err(ConnectionError::Frame(error.into())),
-            error = self.read_until_broken(from_peer, welcome) => Err(error),
+            error = self.read_until_broken(from_peer) => Err(error),
             () = self.flush_timeout() => Ok(()),
-            never = progress::send_regularly(&self.queue, self.lane, events), if welcome.reads_progress => never,
+            never = progress::send_regularly(&self.queue, self.lane, events) => never,
         };
         self.disconnected();
         end
@@ -182,14 +174,7 @@ impl Dialler {
     }
 
     /// The peer sends its messages on its own connection.
-    async fn read_until_broken(
-        &self,
-        from_peer: ReadHalf<Box<dyn ByteStream>>,
-        welcome: &Welcome,
-    ) -> ConnectionError {
-        if !welcome.acknowledges {
-            return liveness::read_until_closed(from_peer).await;
-        }
+    async fn read_until_broken(&self, from_peer: ReadHalf<Box<dyn ByteStream>>) -> ConnectionError {
         let probe = || self.connections.probe(&self.peer);
         let note = |number| self.large_messages.note_acknowledgement(self.lane, number);
         liveness::read_acknowledgements(from_peer, &self.peer.name, probe, note).await
@@ -249,9 +234,6 @@ impl Dialler {
         }
         if matches!(error, ConnectionError::Rejected(Reason::OldEpoch)) {
             self.connections.local.events.superseded(&self.peer);
-        }
-        if matches!(error, ConnectionError::Rejected(Reason::OldIncarnation)) {
-            self.connections.local.events.newer_incarnation_seen(self.peer.id);
         }
         if matches!(error, ConnectionError::Rejected(Reason::Removed)) {
             self.connections.local.events.removed_from_group(self.peer.id);

@@ -37,7 +37,6 @@ pub(crate) struct Hello {
     /// Index of the latest membership change that the dialler knows.
     #[prost(uint64, tag = "10")]
     pub(crate) revision: u64,
-    /// Releases before 0.6.0 do not set the further fields.
     #[prost(fixed64, tag = "11")]
     pub(crate) process: u64,
     /// The index of the dialler's last log entry.
@@ -46,10 +45,9 @@ pub(crate) struct Hello {
     /// The address of the dialler's socket. Unlike `address`, it tells a copy from its original.
     #[prost(string, tag = "13")]
     pub(crate) listener: String,
-    /// The dialler reads the acknowledgements of `liveness.rs`. Not set by releases before 0.10.0.
+    /// Always set, like the next field, because release 0.11.0 reads them.
     #[prost(bool, tag = "14")]
     pub(crate) reads_acknowledgements: bool,
-    /// The dialler takes part in `address_checks.rs`. Not set by releases before 0.10.0.
     #[prost(bool, tag = "15")]
     pub(crate) checks_addresses: bool,
 }
@@ -62,13 +60,11 @@ pub(crate) struct Welcome {
     pub(crate) replica: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) incarnation: u64,
-    /// The sender accepts compressed messages. Not set by older releases.
+    /// Always set, like the next two fields, because release 0.11.0 reads them.
     #[prost(bool, tag = "4")]
     pub(crate) decompresses: bool,
-    /// The sender reads the messages of `progress.rs`. Not set by older releases.
     #[prost(bool, tag = "5")]
     pub(crate) reads_progress: bool,
-    /// The sender writes the acknowledgements of `liveness.rs`, for which the hello has asked.
     #[prost(bool, tag = "6")]
     pub(crate) acknowledges: bool,
 }
@@ -90,7 +86,6 @@ pub(crate) enum Reason {
     WrongReplica = 3,
     NotAMember = 4,
     Certificate = 5,
-    OldIncarnation = 6,
     BadHello = 7,
     NotBootstrapped = 8,
     Removed = 9,
@@ -108,7 +103,6 @@ impl Reason {
             Reason::WrongReplica => "wrong_replica",
             Reason::NotAMember => "not_a_member",
             Reason::Certificate => "certificate",
-            Reason::OldIncarnation => "old_incarnation",
             Reason::BadHello => "bad_hello",
             Reason::NotBootstrapped => "not_begun",
             Reason::Removed => "removed",
@@ -126,10 +120,6 @@ impl Reason {
             Reason::WrongReplica => "this address belongs to a different replica than expected",
             Reason::NotAMember => "the connecting replica is not a member of the group",
             Reason::Certificate => "the connecting replica's certificate does not contain its name",
-            Reason::OldIncarnation => {
-                "a newer instance of the connecting replica has been seen: a copy of its data \
-                 directory is in use"
-            }
             Reason::BadHello => "the connecting replica's first message is invalid",
             Reason::NotBootstrapped => "the peer is not bootstrapped yet",
             Reason::Removed => "the connecting replica was removed from the group",
@@ -158,7 +148,7 @@ pub(crate) struct InfoRequest {
     /// Present if the requester is in its start check, or has failed it.
     #[prost(message, optional, tag = "4")]
     pub(crate) process: Option<ProcessInfo>,
-    /// The address at which a running member has dialled the receiver. Not set by releases before 0.10.0.
+    /// The address at which a running member has dialled the receiver.
     #[prost(string, tag = "5")]
     pub(crate) dialled: String,
     /// The ID of a member whose status the receiver should get for the requester.
@@ -219,10 +209,10 @@ pub(crate) struct InfoResponse {
     /// The status, if requested; opaque here.
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) report: bytes::Bytes,
-    /// Whether the requested replica is a member. Not set by older releases.
+    /// Whether the requested replica is a member.
     #[prost(bool, optional, tag = "8")]
     pub(crate) is_member: Option<bool>,
-    /// The further fields answer a request with a `process`, from release 0.6.0 on.
+    /// The further fields answer a request with a `process`.
     #[prost(message, optional, tag = "9")]
     pub(crate) process: Option<ProcessInfo>,
     #[prost(message, repeated, tag = "10")]
@@ -233,7 +223,7 @@ pub(crate) struct InfoResponse {
     /// If the requester was removed: the addresses of the members that have its name now.
     #[prost(string, repeated, tag = "12")]
     pub(crate) successor_addresses: Vec<String>,
-    /// The status of the member in `relay_to`. Empty if that does not respond, and before release 0.11.0.
+    /// The status of the member in `relay_to`. Empty if that does not respond.
     #[prost(bytes = "bytes", tag = "13")]
     pub(crate) relayed_report: bytes::Bytes,
 }

@@ -89,7 +89,6 @@ struct InboundConnection {
     all: Arc<InboundConnections>,
     process: Caller,
     lane: Lane,
-    reads_acknowledgements: bool,
     replaced: CancellationToken,
 }
 
@@ -249,7 +248,7 @@ impl PeerListener {
                     incarnation: self.connections.local.incarnation,
                     decompresses: true,
                     reads_progress: true,
-                    acknowledges: caller.reads_acknowledgements,
+                    acknowledges: true,
                 };
                 connection::send(&mut channel, FrameKind::Welcome, &welcome).await?;
                 Ok(Some((caller, channel)))
@@ -367,22 +366,14 @@ impl PeerListener {
             replica: ReplicaId(hello.replica),
             process: ProcessId(hello.process),
             incarnation: hello.incarnation,
-            log_end: hello.log_end,
+            log_end: hello.log_end(),
         };
         let (reason, exclusion) = match self.inbound.register(process, lane) {
             Ok(replaced) => {
                 let all = Arc::clone(&self.inbound);
-                let reads_acknowledgements = hello.reads_acknowledgements;
-                return Ok(InboundConnection {
-                    all,
-                    process,
-                    lane,
-                    reads_acknowledgements,
-                    replaced,
-                });
+                return Ok(InboundConnection { all, process, lane, replaced });
             }
             Err(RejectionReason::OldData) => (Reason::OldData, Exclusion::OldData),
-            Err(RejectionReason::OldIncarnation) => (Reason::OldIncarnation, Exclusion::Copy),
             Err(RejectionReason::OtherProcess) => (Reason::OtherProcess, Exclusion::Copy),
         };
 
@@ -410,7 +401,7 @@ impl PeerListener {
         tokio::select! {
             () = caller.replaced.cancelled() => ConnectionError::Closed,
             end = self.read(caller, frames) => end,
-            never = liveness::write_acknowledgements(to_peer, arrivals), if caller.reads_acknowledgements => never,
+            never = liveness::write_acknowledgements(to_peer, arrivals) => never,
         }
     }
 

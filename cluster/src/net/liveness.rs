@@ -77,11 +77,6 @@ where
     }
 }
 
-/// For a peer of a release before 0.10.0, which can only close the connection.
-pub(super) async fn read_until_closed(mut from_peer: impl AsyncRead + Unpin) -> ConnectionError {
-    read_byte(&mut from_peer).await.err().unwrap_or(ConnectionError::UnexpectedFrame)
-}
-
 async fn read_byte(from_peer: &mut (impl AsyncRead + Unpin)) -> Result<u8, ConnectionError> {
     let mut byte = [0];
     match from_peer.read(&mut byte).await {

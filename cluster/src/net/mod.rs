@@ -110,8 +110,6 @@ pub trait PeerEvents: Send + Sync + 'static {
     fn peer_stored(&self, _index: u64) {}
     /// According to `rejecting_peer`, this process is a copy or has old data.
     fn excluded(&self, _rejecting_peer: &str) {}
-    /// `peer`, a release before 0.6.0, has accepted a later incarnation of this replica instead.
-    fn newer_incarnation_seen(&self, _peer: ReplicaId) {}
     /// `peer` reports that its group has replaced the group of this replica.
     fn superseded(&self, _peer: &GroupMember) {}
     /// The task that accepts connections, or one that connects to a peer, has panicked.

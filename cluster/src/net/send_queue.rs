@@ -74,17 +74,11 @@ pub(super) struct ConnectionWriter {
     /// up.
     is_blocked: bool,
     sent: Counter,
-    /// The peer accepts compressed messages.
-    may_compress: bool,
 }
 
 impl ConnectionWriter {
-    pub(super) fn new(
-        link: WriteHalf<Box<dyn ByteStream>>,
-        sent: Counter,
-        may_compress: bool,
-    ) -> ConnectionWriter {
-        ConnectionWriter { link, batch: BytesMut::new(), is_blocked: false, sent, may_compress }
+    pub(super) fn new(link: WriteHalf<Box<dyn ByteStream>>, sent: Counter) -> ConnectionWriter {
+        ConnectionWriter { link, batch: BytesMut::new(), is_blocked: false, sent }
     }
 
     pub(super) fn into_stream(self) -> WriteHalf<Box<dyn ByteStream>> {
@@ -97,7 +91,7 @@ impl ConnectionWriter {
                 if self.batch.capacity() > KEPT_BUFFER_BYTES_MAX {
                     self.batch = BytesMut::new();
                 }
-                queue.drain(&mut self.batch, self.may_compress);
+                queue.drain(&mut self.batch);
             }
             if self.batch.is_empty() {
                 return Pin::new(&mut self.link).poll_flush(context);
@@ -189,9 +183,9 @@ impl SendQueue {
     }
 
     /// Encodes queued messages into `batch` until it is large enough for one write.
-    fn drain(&self, batch: &mut BytesMut, may_compress: bool) {
+    fn drain(&self, batch: &mut BytesMut) {
         let route = self.route.lock().unwrap_or_else(PoisonError::into_inner);
-        let compresses = may_compress && route.as_ref().is_some_and(|route| route.is_remote);
+        let compresses = route.as_ref().is_some_and(|route| route.is_remote);
         while batch.len() < BATCH_BYTES {
             // The lock is taken per message, so that senders do not wait for copies and checksums.
             let payload = {
@@ -232,19 +226,19 @@ mod tests {
     fn writer(capacity: usize) -> (ConnectionWriter, Box<dyn ByteStream>) {
         let (near, far) = tokio::io::duplex(capacity);
         let near: Box<dyn ByteStream> = Box::new(near);
-        (ConnectionWriter::new(tokio::io::split(near).1, Counter::noop(), true), Box::new(far))
+        (ConnectionWriter::new(tokio::io::split(near).1, Counter::noop()), Box::new(far))
     }
 
     #[tokio::test]
-    async fn messages_are_compressed_for_other_regions_if_the_peer_supports_it() {
-        for (is_remote, may_compress) in [(false, true), (true, false), (true, true)] {
+    async fn messages_are_compressed_for_other_regions() {
+        for is_remote in [false, true] {
             let queue = SendQueue::default();
             queue.open(writer(100).0);
             queue.set_route(Route::new("b", "us", is_remote));
             queue.push(Bytes::from(vec![0; 1000])).unwrap();
             let mut batch = BytesMut::new();
-            queue.drain(&mut batch, may_compress);
-            assert_eq!(batch.len() < 100, is_remote && may_compress);
+            queue.drain(&mut batch);
+            assert_eq!(batch.len() < 100, is_remote);
         }
     }
 
@@ -257,7 +251,7 @@ mod tests {
         queue.close();
         queue.open(writer(100).0);
         let mut batch = BytesMut::new();
-        queue.drain(&mut batch, true);
+        queue.drain(&mut batch);
         assert!(batch.is_empty());
     }
 
@@ -269,7 +263,7 @@ mod tests {
         queue.push(large.clone()).unwrap();
         queue.push(large.clone()).unwrap();
         assert_eq!(queue.push(large.clone()), Err(PushError::Full));
-        queue.drain(&mut BytesMut::new(), true);
+        queue.drain(&mut BytesMut::new());
         queue.push(large).unwrap();
 
         let queue = SendQueue::default();

@@ -175,7 +175,7 @@ impl PeerConnections {
             }
 
             let is_at_own_address = target.name == *name && known.contains(&target);
-            let Some(answer) = self.answer_in(&response, is_at_own_address) else { continue };
+            let Some(answer) = Self::answer_in(&response, is_at_own_address) else { continue };
             if answer.phase == Phase::Running {
                 deadline = deadline.min(Instant::now() + FURTHER_ANSWERS_TIMEOUT);
             }
@@ -211,27 +211,13 @@ impl PeerConnections {
         (target, response.filter(|response| response.group == local.group.0.to_be_bytes()))
     }
 
-    fn answer_in(&self, response: &InfoResponse, is_at_own_address: bool) -> Option<Answer> {
-        let local = &self.local;
+    fn answer_in(response: &InfoResponse, is_at_own_address: bool) -> Option<Answer> {
         let peer_records = response.peer_records.iter().copied().map(PeerRecord::from).collect();
-        if let Some(process) = &response.process {
-            return Some(Answer {
-                replica: ReplicaId(process.replica),
-                process: ProcessId(process.id),
-                phase: process.phase(),
-                is_at_own_address,
-                peer_records,
-                has_successor_here: false,
-            });
-        }
-
-        // An earlier release tells only its name. If a successor has that name, it does not count
-        // this replica as a member.
-        let is_original = response.name == local.name && response.is_member == Some(true);
-        is_original.then_some(Answer {
-            replica: local.me,
-            process: ProcessId::UNKNOWN,
-            phase: Phase::Running,
+        let process = response.process.as_ref()?;
+        Some(Answer {
+            replica: ReplicaId(process.replica),
+            process: ProcessId(process.id),
+            phase: process.phase(),
             is_at_own_address,
             peer_records,
             has_successor_here: false,

@@ -26,7 +26,6 @@ use muster_state::directory::brake::{Brake, Review};
 use muster_state::directory::coverage::{Gap, GapKind, Protocol};
 use muster_state::directory::reason::{Reason, Reasons};
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 use muster_state::{State, limits};
 use tokio::time::{Instant, sleep};
 
@@ -112,10 +111,6 @@ impl ServerContext {
     }
 
     pub fn followed_connector(&self, state: &State, id: &str) -> Option<FollowedConnector> {
-        if !state.has(Feature::Directories) {
-            return None;
-        }
-
         let record = state.identity().connectors().get(id)?;
         let connector = self.open_connector(record)?;
         if !connector.directory().is_followed() {
@@ -238,10 +233,6 @@ impl Handler<SignOutDue> for DirectoryActor {
 
 async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
     let state = server.reader.local();
-    if !state.has(Feature::Directories) {
-        return Ok(());
-    }
-
     for record in state.identity().connectors().iter() {
         let Some(connector) = server.open_connector(record) else { continue };
         let is_followed = connector.directory().is_followed();
@@ -257,7 +248,7 @@ async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
             is_followed,
             held: held.map(Reason::to_message).collect(),
         };
-        if state.has(Feature::DirectoryCoverage) && state.directory_view().is_new_review(&command) {
+        if state.directory_view().is_new_review(&command) {
             server.proposer().execute(own_call(Internal::AuthServer), command).await?;
         }
     }
@@ -300,9 +291,6 @@ fn held_among(
     user_ids: &[String],
     held: &Reasons,
 ) -> Vec<log::RemovalReason> {
-    if !state.has(Feature::DirectoryCoverage) {
-        return Vec::new();
-    }
     let findings = user_ids
         .iter()
         .map(|user_id| state.directory_view().pending_finding(AccountRef { connector, user_id }));

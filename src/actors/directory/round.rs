@@ -13,7 +13,6 @@ use muster_log::{Absence, Account, AccountSample, Finding, Internal, RecordFindi
 use muster_replica::CallError;
 use muster_state::directory::brake::ALWAYS_ALLOWED;
 use muster_state::directory::findings::{ends_access, is_certain};
-use muster_state::level::Feature;
 use muster_state::{LogTime, State, limits};
 use muster_system::saturating_cast;
 use prost::Message as _;
@@ -137,12 +136,10 @@ impl Round {
         let scan = scan(&self.followed, &state, asked_at);
 
         let mut answers = scan.ask(&scan.accounts(), LookupScope::Users).await?;
-        if state.has(Feature::DirectoryCoverage) {
-            let total = saturating_cast::<u64>(answers.unreadable.len());
-            answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
-            self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
-            self.result.server = answers.server;
-        }
+        let total = saturating_cast::<u64>(answers.unreadable.len());
+        answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
+        self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
+        self.result.server = answers.server;
         self.possibly_stale
             .extend(answers.possibly_stale.into_iter().map(|finding| finding.user_id));
 

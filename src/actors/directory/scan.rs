@@ -16,7 +16,6 @@ use muster_state::directory::findings::{absence_of, ends_access, is_absent};
 use muster_state::directory::lag::{LagGuard, may_predate_gain};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
-use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use tokio::time::{Instant, timeout_at};
 
@@ -94,8 +93,7 @@ pub struct Preview {
 impl<'a> DirectoryScan<'a> {
     pub(super) fn accounts(&self) -> Vec<&'a Account> {
         // An address is no reason for a lock, but a user whom it has locked earlier can return.
-        let ignores_reported = self.state.has(Feature::ExactIdentities);
-        let is_ignored = |it: &Account| ignores_reported && it.is_reported && !is_absent(it);
+        let is_ignored = |it: &Account| it.is_reported && !is_absent(it);
         let accounts = self.state.accounts().accounts_at(self.id);
         accounts.filter(|account| !account.addresses.is_empty() && !is_ignored(account)).collect()
     }
@@ -177,9 +175,7 @@ impl<'a> DirectoryScan<'a> {
         entry: &EntryFacts,
         lag_guard: &LagGuard,
     ) -> bool {
-        self.state.has(Feature::DirectoryCoverage)
-            && self.is_news(finding)
-            && lag_guard.may_be_stale(account, finding, entry.changed)
+        self.is_news(finding) && lag_guard.may_be_stale(account, finding, entry.changed)
     }
 
     /// Notes what the entry of a present user says about the account itself.
@@ -192,9 +188,6 @@ impl<'a> DirectoryScan<'a> {
         lag_guard: &LagGuard,
     ) {
         let AccountStatus::Present { email, .. } = status else { return };
-        if !self.state.has(Feature::DirectoryCoverage) {
-            return;
-        }
         if entry.hides_state {
             answers.unreadable.push(email.clone());
         }

@@ -2,7 +2,6 @@
 
 use muster_log::{Internal, SignOutUsers};
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use muster_state::limits;
 
 use crate::context::ServerContext;
@@ -12,7 +11,7 @@ use crate::own_call;
 pub(super) async fn propose_due(server: &ServerContext) -> Result<(), CallError> {
     let state = server.reader.local();
     let followed = server.followed_connectors(&state);
-    if !state.has(Feature::ExactIdentities) || followed.is_empty() {
+    if followed.is_empty() {
         return Ok(());
     }
 

@@ -9,7 +9,6 @@ use muster_monitoring::gauges::replaced_series;
 use muster_monitoring::gauges::replaced_series::Source;
 use muster_state::State;
 use muster_state::events::Certificate;
-use muster_state::level::Feature;
 use muster_state::monitoring::muster_health::certificates::{Renewal, due_report, with_incident};
 
 use super::IdentityActor;
@@ -34,7 +33,7 @@ impl Handler<CheckConnectors> for IdentityActor {
             let state = server.reader.local();
             replaced_series::replace(Source::Connectors, || set_gauges(server, &state));
 
-            if !server.replica.is_leader() || !state.has(Feature::Incidents) {
+            if !server.replica.is_leader() {
                 return;
             }
             for report in due_reports(server, &state) {

@@ -30,7 +30,6 @@ use muster_log::{
 use muster_replica::{Call, CallError};
 use muster_state::identity::IdentityState;
 use muster_state::identity::keys::{KeyRotationStep, KeyUse};
-use muster_state::level::Feature;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -176,9 +175,7 @@ impl Handler<SendLogouts> for IdentityActor {
 /// Rotates the signing keys and deletes expired grants, if either is due.
 async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
     // The clusters' key comes first, so that the first published set has the keys of all tokens.
-    if server.reader.local().has(Feature::ClusterKeys) {
-        maintain_keys(server, KeyUse::Clusters).await?;
-    }
+    maintain_keys(server, KeyUse::Clusters).await?;
     maintain_keys(server, KeyUse::Applications).await?;
 
     if server.reader.local().identity().has_expired(server.now()) {

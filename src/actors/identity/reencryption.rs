@@ -27,7 +27,6 @@ use muster_replica::{
 use muster_state::State;
 use muster_state::enterprise::LicenseRegistration;
 use muster_state::identity::keys::KeyUse;
-use muster_state::level::Feature;
 use muster_state::notifications::{name_of, urls_of};
 use tokio::time::Instant;
 
@@ -322,9 +321,6 @@ fn receiver_urls(
     key: &DataKey,
     remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    if !state.has(Feature::EncryptedReceiverUrls) {
-        return None;
-    }
     for receiver in state.receivers().iter() {
         let mut envelopes = urls_of(receiver).iter().map(|url| receiver_url::envelope(url));
         if !envelopes.any(|it| needs_reencryption(key, &it)) {

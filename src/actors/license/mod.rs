@@ -21,7 +21,6 @@ use muster_log::{
     ActivateLicense, AddCluster, BootstrapEnterprise, Rejection, RejectionKind, UpdateCluster,
 };
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{limits, rejection};
 use muster_system::saturating_cast;
@@ -141,7 +140,7 @@ impl Handler<Request<RegisterCluster, String>> for LicenseActor {
         let RegisterCluster(cluster) = request.message;
         Box::pin(async move {
             check_secret_length(&cluster.secret)?;
-            let (secret, command) = add_cluster_command(server, cluster);
+            let (secret, command) = add_cluster_command(cluster);
             server.proposer().execute(request.call, command).await?;
             Ok(secret)
         })
@@ -156,10 +155,6 @@ impl Handler<Request<ChangeCluster>> for LicenseActor {
         let ChangeCluster(cluster) = request.message;
         Box::pin(async move {
             check_secret_length(&cluster.secret)?;
-            // An older replica would ignore `by_agent`, and replace the cluster's own secret.
-            if cluster.by_agent && !supports_agent_secrets(server) {
-                return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
-            }
 
             let secret_digest = if cluster.secret.is_empty() {
                 bytes::Bytes::new()
@@ -189,7 +184,7 @@ impl Handler<Request<Bootstrap>> for LicenseActor {
         Box::pin(async move {
             let license = license.await?;
             let license_server = cluster.address.clone();
-            let (_secret, add_cluster) = add_cluster_command(server, cluster);
+            let (_secret, add_cluster) = add_cluster_command(cluster);
             let command = BootstrapEnterprise {
                 license: Some(license),
                 license_server,
@@ -252,21 +247,14 @@ impl LicenseActor {
     }
 }
 
-fn supports_agent_secrets(server: &ServerContext) -> bool {
-    server.reader.with_local(|state| state.has(Feature::AgentBesidePachd))
-}
-
 /// The secret of `cluster` in plaintext, and the command that registers it.
-fn add_cluster_command(
-    server: &ServerContext,
-    cluster: ClusterRegistration,
-) -> (String, AddCluster) {
+fn add_cluster_command(cluster: ClusterRegistration) -> (String, AddCluster) {
     let secret_generated = cluster.secret.is_empty();
     let secret = if secret_generated { entropy::url_secret() } else { cluster.secret };
     let command = AddCluster {
         secret_digest: digest(&cluster.id, &secret),
         secret_generated,
-        by_agent: cluster.by_agent && !secret_generated && supports_agent_secrets(server),
+        by_agent: cluster.by_agent && !secret_generated,
         id: cluster.id,
         address: cluster.address,
         user_address: cluster.user_address,

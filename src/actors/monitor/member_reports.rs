@@ -9,7 +9,6 @@ use muster_log::GroupMemberState;
 use muster_replica::Replica;
 use muster_replica::health::{Absence, Delays, Episodes};
 use muster_state::State;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 /// The least time without an answer after which a replica is unreachable.
@@ -68,16 +67,12 @@ impl MemberReports {
         let reported = state.monitoring().members();
         self.note_answers(&status, now);
         let mut members = self.member_states(&status, reported, now);
-        if state.has(Feature::PlannedRestarts) {
-            for id in status.members.iter().map(|it| it.member.id) {
-                if let Some(member) = members.iter_mut().find(|it| it.id == id.to_string()) {
-                    judge_absence(id, member, replica, reported, delays);
-                }
+        for id in status.members.iter().map(|it| it.member.id) {
+            if let Some(member) = members.iter_mut().find(|it| it.id == id.to_string()) {
+                judge_absence(id, member, replica, reported, delays);
             }
         }
-        if state.has(Feature::UnsteadyLinks) {
-            self.mark_unsteady(&mut members, reported, delays, now);
-        }
+        self.mark_unsteady(&mut members, reported, delays, now);
 
         if members != self.observed {
             self.observed = members;

@@ -25,7 +25,6 @@ use muster_monitoring::schedule::EvaluationSchedule;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::command::ReplicatedCommand;
-use muster_state::level::Feature;
 use muster_system::saturating_cast;
 use tokio::time::Instant;
 
@@ -138,7 +137,7 @@ impl Leadership {
         let now = server.now();
         let state = server.reader.local();
         let monitoring = state.monitoring();
-        if !state.has(Feature::FleetMonitoring) || !has_anything_to_monitor(&state) {
+        if !has_anything_to_monitor(&state) {
             return self;
         }
 

@@ -10,7 +10,6 @@ use muster_replica::health::{
     CertificateIncidents, HealthWatch, MemberHealth, ProblemIncidents, StateDigest,
 };
 use muster_state::State;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{MonitorActor, propose};
@@ -113,9 +112,7 @@ impl ReplicaHealth {
 }
 
 fn may_propose(server: &ServerContext) -> bool {
-    server.replica.is_leader()
-        && server.reader.has_caught_up()
-        && server.reader.with_local(|state| state.has(Feature::ReplicaProblems))
+    server.replica.is_leader() && server.reader.has_caught_up()
 }
 
 fn publish_digest(server: &ServerContext, state: &State) {

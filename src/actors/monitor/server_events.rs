@@ -7,7 +7,6 @@ use muster_log::{FleetEventKind, Internal, RecordServerEvent, Severity};
 use muster_replica::health::Check;
 use muster_replica::{CallError, Replica};
 use muster_state::State;
-use muster_state::level::Feature;
 use muster_state::monitoring::muster_health::server_events::server_incident;
 
 use super::MonitorActor;
@@ -102,22 +101,12 @@ impl ServerEvents {
     }
 
     fn is_due(&self, event: &RecordServerEvent, state: &State) -> bool {
-        // Replicas of the first release do not know the command.
-        if !state.has(Feature::FleetMonitoring) {
-            return false;
-        }
-
-        let is_recorded = self.recorded.contains(event);
-        match server_incident(event) {
-            // An event that concerns no incident is recorded once.
-            None => !is_recorded,
-            Some((kind, subject)) if state.has(Feature::Incidents) => {
-                let open = state.incidents().find_open(kind, &subject);
-                open.map_or(Severity::None, |open| open.severity()) != event.severity()
-            }
-            // This feature level has no incidents, so only the start of a problem is recorded.
-            Some(_) => !is_recorded && event.severity() != Severity::None,
-        }
+        // An event that concerns no incident is recorded once.
+        let Some((kind, subject)) = server_incident(event) else {
+            return !self.recorded.contains(event);
+        };
+        let open = state.incidents().find_open(kind, &subject);
+        open.map_or(Severity::None, |open| open.severity()) != event.severity()
     }
 }
 

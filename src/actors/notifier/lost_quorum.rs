@@ -65,7 +65,7 @@ impl QuorumWatch {
         let reachability = server.replica.reachability();
         let has_quorum = status.leader.is_some()
             || reachability.as_ref().is_some_and(Reachability::has_quorum_elsewhere);
-        if has_quorum || status.superseded {
+        if has_quorum {
             self.leaderless_since = None;
         } else {
             self.leaderless_since.get_or_insert(now);

@@ -21,7 +21,6 @@ use muster_cluster::group::RaftRole;
 use muster_log::{Internal, ReceiverRecord};
 use muster_replica::receiver_url;
 use muster_replica::secret_counts::is_key_of_group;
-use muster_state::level::Feature;
 use muster_state::notifications::{ENCRYPTED_URL_PREFIX, name_of, recipients_of, urls_of};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -167,8 +166,7 @@ async fn encrypt_plaintext_urls(server: &ServerContext) {
     };
     let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
     // With a wrong key, the URLs would become unreadable when the operator corrects the key.
-    if due.is_empty() || !state.has(Feature::EncryptedReceiverUrls) || !is_key_of_group(&state, key)
-    {
+    if due.is_empty() || !is_key_of_group(&state, key) {
         return;
     }
 

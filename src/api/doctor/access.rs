@@ -1,7 +1,6 @@
 //! Checks of who can use Muster and its clusters.
 
 use muster_actors::directory::gaps::{problem_of, wording};
-use muster_base::release::Release;
 use muster_config::Config;
 use muster_identity::connectors::job::JobConnector;
 use muster_log::OidcConfig;
@@ -10,13 +9,12 @@ use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
-use muster_state::directory::coverage::GapKind;
 use muster_state::identity::accounts::AccountRef;
 use muster_views::shell::quote;
 use muster_views::user_address::{needs_repair, repair_command};
 use url::Url;
 
-use super::{Facts, advice, clusters};
+use super::{Facts, advice, clusters, critical, warning};
 use crate::services::license::reachable_address;
 
 const PACHCTL_REDIRECT: &str = "http://localhost:30657/authorization-code/callback";
@@ -25,18 +23,17 @@ const PACHCTL_LOGIN_PORT: u16 = 30657;
 pub(super) fn license(Facts { state, group, .. }: &Facts) -> Vec<DoctorFinding> {
     let seconds_left = group.health.as_ref().and_then(|health| health.license_seconds_left);
     if seconds_left.is_some_and(|seconds| seconds <= 0) {
-        let finding = advice(
+        return vec![critical(
             "The license has expired.",
             "Enter a new activation code.",
             "muster license activate --no-register",
-        );
-        return vec![DoctorFinding { severity: "critical".to_owned(), ..finding }];
+        )];
     }
 
     if state.licensing().record().is_some() || state.enterprise().registration().is_some() {
         return Vec::new();
     }
-    vec![advice(
+    vec![warning(
         "There is no license, so no cluster can register.",
         "Enter your activation code.",
         "muster license activate",
@@ -52,7 +49,7 @@ pub(super) fn auth(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     if state.enterprise().registration().is_none() {
         command.insert_str(0, "muster license activate && ");
     }
-    vec![advice(
+    vec![critical(
         "Auth is off, so everybody is an administrator.",
         "Activate auth, and keep the root token safe.",
         &command,
@@ -63,7 +60,7 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let has_only_shared_port = config.shared_tls.is_some() && config.grpc_listen.ip().is_loopback();
     if config.api_tls.is_none() && !has_only_shared_port {
-        findings.push(advice(
+        findings.push(warning(
             "The API has no TLS, so tokens travel in plaintext.",
             "Restart the replicas one at a time with --tls-cert and --tls-key (in Helm, tls.enabled). \
              Clients and clusters cannot connect until they have a grpcs:// address.",
@@ -71,7 +68,7 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
         ));
     }
     if config.peer_tls.is_none() && group.replicas.len() > 1 {
-        findings.push(advice(
+        findings.push(warning(
             "The replicas talk to each other without TLS.",
             "Restart all replicas at once with --peer-ca, --peer-cert and --peer-key, as muster \
              tls init prints them. Plan a short outage, because replicas with and without TLS cannot \
@@ -84,14 +81,14 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
 
 pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     if config.allow_mock_connectors {
-        return vec![advice(
+        return vec![critical(
             "Mock connectors are allowed, through which anybody can log in.",
             "Restart the replicas one at a time without --allow-mock-connectors.",
             "",
         )];
     }
     let Some(login) = state.auth().configuration() else {
-        return vec![advice(
+        return vec![warning(
             "Muster has no login for users.",
             "Set up user login with this command, where URL is the address of Muster's shared \
              port.",
@@ -101,7 +98,7 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
 
     let uses_own_provider = state.identity().config().is_some_and(|own| own.issuer == login.issuer);
     if uses_own_provider && let Some(finding) = outdated_redirect(login, config) {
-        return vec![DoctorFinding { added_in: Release::V0_6.to_string(), ..finding }];
+        return vec![finding];
     }
     let mut findings = Vec::from_iter(default_redirect(login, config));
     if uses_own_provider && state.identity().connectors().for_people().next().is_none() {
@@ -113,13 +110,13 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
 fn missing_connector(config: &Config) -> DoctorFinding {
     let text = "There is no connector, so nobody can log in.";
     if config.environment.identity.connectors.is_some() {
-        return advice(
+        return warning(
             text,
             "Add a connector to IDP_CONNECTORS (in Helm, identity.connectors).",
             "",
         );
     }
-    advice(text, "Add your identity provider.", "muster connector create --config FILE")
+    warning(text, "Add your identity provider.", "muster connector create --config FILE")
 }
 
 /// `pachctl auth activate` stores the redirect URI of a cluster, at which Muster does not listen.
@@ -132,12 +129,11 @@ fn default_redirect(login: &OidcConfig, config: &Config) -> Option<DoctorFinding
     let mut uri = Url::parse(&login.issuer).ok()?;
     uri.set_port(Some(port)).ok()?;
     uri.set_path("/authorization-code/callback");
-    let finding = advice(
+    Some(warning(
         "Logins to Muster end at localhost:30657, which is pachctl's default for a cluster.",
         "Set the address at which browsers reach Muster's login port.",
         &format!("muster auth activate --enterprise --redirect {}", quote(uri.as_str())),
-    );
-    Some(DoctorFinding { added_in: Release::V0_11.to_string(), ..finding })
+    ))
 }
 
 pub(super) fn user_addresses(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
@@ -190,12 +186,11 @@ pub(super) fn directories(Facts { server, state, .. }: &Facts) -> Vec<DoctorFind
         let command = format!("muster directory describe {}", quote(id));
         for gap in followed.gaps(server, state).iter().filter(|it| problem_of(it.kind).is_none()) {
             let words = wording(gap);
-            let mut finding =
-                advice(&format!("Directory {id}: {}", words.text), words.remedy, &command);
-            if gap.kind == GapKind::OutstandingSignOuts {
-                finding.added_in = Release::V0_8.to_string();
-            }
-            findings.push(finding);
+            findings.push(advice(
+                &format!("Directory {id}: {}", words.text),
+                words.remedy,
+                &command,
+            ));
         }
     }
     findings
@@ -223,7 +218,7 @@ pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFin
         let ineffective =
             connector.ignored_restrictions().iter().chain(connector.empty_restrictions());
         for text in ineffective.map(String::as_str).chain(forks) {
-            findings.push(advice(
+            findings.push(warning(
                 &format!("Connector {}: {text}.", record.id),
                 "Correct the connector's configuration, and check in the audit log who has signed \
                  in through it.",
@@ -248,7 +243,7 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
             weak.shares_domain_with(strict) || addresses.any(|it| weak.allows_email(&it.email))
         });
         if let Some((strict_id, _)) = bypassed {
-            findings.push(advice(
+            findings.push(warning(
                 &format!("Connector {id} admits the users of {strict_id} without a one-time code."),
                 "Require a second factor there too, or keep the users apart with allowedEmailDomains.",
                 &format!("muster connector describe {}", quote(id)),
@@ -256,7 +251,7 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
         } else if let Some((strict_id, _)) =
             connectors.iter().find(|(_, it)| it.requires_totp() && weak.shares_groups_with(it))
         {
-            findings.push(advice(
+            findings.push(warning(
                 &format!(
                     "Connector {id} can give the groups of {strict_id} without a one-time code."
                 ),
@@ -264,7 +259,7 @@ pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
                 &format!("muster connector describe {}", quote(id)),
             ));
         } else if weak.password_prompt().is_some() && has_enrolled_users(state, id) {
-            findings.push(advice(
+            findings.push(warning(
                 &format!(
                     "Users of connector {id} have enrolled for one-time codes, but their password \
                      alone signs them in."
@@ -322,13 +317,13 @@ pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorF
         "All known administrators are locked, so only the root token remains."
     };
     if config.environment.cluster_roles.is_some() {
-        return vec![advice(
+        return vec![warning(
             text,
             "Give a group clusterAdmin in AUTH_CLUSTER_RBAC (in Helm, auth.roleBindings).",
             "",
         )];
     }
-    vec![advice(
+    vec![warning(
         text,
         "Give the role clusterAdmin to a group.",
         "muster auth set enterprise clusterAdmin group:NAME",
@@ -339,7 +334,7 @@ pub(super) fn agents(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let rows = state.management().clusters().iter().filter(|row| row.report.is_none());
     let ids: Vec<String> = rows.map(|row| row.id.clone()).collect();
     let Some(first) = ids.first() else { return Vec::new() };
-    vec![advice(
+    vec![warning(
         &format!("No agent applies locks and policies in {}.", clusters(&ids)),
         "Install the agent, or read its log if it is installed. This command prints the \
          installation steps.",

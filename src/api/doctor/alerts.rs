@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use muster_base::release::Release;
 use muster_log::{FleetEventKind, ReceiverKind};
 use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::Summary;
@@ -18,7 +17,7 @@ use muster_state::notifications::Route;
 use muster_views::group_health::findings;
 use muster_views::shell::quote;
 
-use super::{FINDINGS_MAX, Facts, advice, clusters};
+use super::{FINDINGS_MAX, Facts, advice, clusters, warning, with_severity};
 use crate::coverage;
 
 const ADD_RECEIVER: &str = "muster receiver create slack NAME URL";
@@ -32,7 +31,7 @@ pub(super) fn receivers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     if routes(state).iter().any(Route::gets_own_warnings) {
         return Vec::new();
     }
-    vec![advice(
+    vec![warning(
         "No receiver gets the warnings about Muster itself, such as a lost replica or a failed backup.",
         "Add a receiver without a selector: slack, teams, email, pagerduty, alertmanager or \
          webhook.",
@@ -49,7 +48,7 @@ pub(super) fn losses(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     if ids.is_empty() {
         return Vec::new();
     }
-    vec![advice(
+    vec![warning(
         &format!("Nobody would learn of the loss of {}.", clusters(&ids)),
         "Add a receiver for these clusters. A receiver that is limited to critical incidents is \
          notified only of lost clusters in the production tier.",
@@ -66,7 +65,7 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     }
 
     let findings = by_tier.iter().map(|(tier, ids)| {
-        advice(
+        warning(
             &format!("A loss is only a warning in the tier {tier}, which has {}.", clusters(ids)),
             "Move these clusters to the tier production, and update your selectors to match.",
             &format!("muster cluster update --selector tier={tier} --tier production"),
@@ -98,9 +97,8 @@ pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         policies.filter_map(|it| finding(coverage::policy_gaps(state, it), "muster policy list"));
     let of_spellings = state.management().policies().iter().flat_map(|policy| {
         let command = format!("muster policy describe {}", quote(&policy.definition.name));
-        coverage::spelling_gaps(state, policy).into_iter().map(move |gap| DoctorFinding {
-            added_in: Release::V0_11.to_string(),
-            ..advice(&format!("The name {gap}."), "Write the name as the provider does.", &command)
+        coverage::spelling_gaps(state, policy).into_iter().map(move |gap| {
+            advice(&format!("The name {gap}."), "Write the name as the provider does.", &command)
         })
     });
     of_receivers.chain(of_policies).chain(of_spellings).take(FINDINGS_MAX).collect()
@@ -129,7 +127,7 @@ pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
 
 pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFinding> {
     let health = group.health.clone().unwrap_or_default();
-    let mut incidents: Vec<_> = state.open_incidents().collect();
+    let mut incidents: Vec<_> = state.incidents().open().collect();
     incidents.sort_by_key(|incident| Reverse(incident.severity()));
 
     // The health of the group shows a problem sooner than its incident, and so replaces that. The
@@ -164,7 +162,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
             Some(incident) if is_single => with_title(incident, &finding.text),
             Some(_) | None => finding.text.clone(),
         };
-        DoctorFinding { severity: severity.to_owned(), ..advice(&text, remedy, command) }
+        with_severity(severity, &text, remedy, command)
     });
 
     let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));
@@ -173,7 +171,6 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
         text: with_title(incident, &ProblemDescription::current_sentence(incident, state, *now)),
         remedy: ProblemDescription::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
-        added_in: String::new(),
     });
     of_group.chain(of_incidents).collect()
 }

@@ -8,7 +8,6 @@ use muster_actors::context::ServerContext;
 use muster_backup::{BackupName, Destination, lineage};
 use muster_base::net::address::Address;
 use muster_base::net::resolved_endpoint::ResolvedEndpoint;
-use muster_base::release::Release;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
 use muster_replica::health::ProblemKind;
@@ -18,7 +17,7 @@ use muster_views::similar::region_in_other_case;
 use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
 use super::alerts::sentence;
-use super::{FINDINGS_MAX, Facts, advice, clusters};
+use super::{FINDINGS_MAX, Facts, advice, clusters, warning};
 use crate::services::backup::stored_in_time;
 
 /// With a longer time between two backups, a restore loses too many locks and enrollments.
@@ -34,17 +33,16 @@ pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> V
 
     let unreached = checked.unreached.join("; ");
     if checked.failure.is_some() {
-        let finding = advice(
+        return vec![advice(
             &format!("This replica no longer reaches the public address ({unreached})."),
             "If clients can still reach the public address, allow the replicas to connect to it, \
              so that they can monitor it and its certificate. If your network forbids that, use \
              --ignore public_address.",
             "",
-        );
-        return vec![DoctorFinding { added_in: Release::V0_7.to_string(), ..finding }];
+        )];
     }
     if checked.is_reached {
-        return vec![advice(
+        return vec![warning(
             &format!("A part of the public address does not lead to Muster ({unreached})."),
             "Repair the proxy or the host with that IP address, or remove it from the DNS.",
             "",
@@ -160,7 +158,9 @@ pub(super) fn failure_domains(facts: &Facts) -> Vec<DoctorFinding> {
     let mut found = Vec::new();
     for finding in facts.group.health.iter().flat_map(|health| &health.findings) {
         if finding.kind == SHARED_NODE || (finding.kind == SHARED_ZONE && !is_zone_reported) {
-            found.push(advice(
+            // Many sites have only one or two zones, but all can have a node for each replica.
+            let report = if finding.kind == SHARED_NODE { warning } else { advice };
+            found.push(report(
                 &finding.text,
                 "Move one replica at a time. A pod needs a free node, and a volume that can be \
                  attached there. On hosts, stop the replica, and let one with the same name join \
@@ -210,21 +210,21 @@ pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<Do
             state.management().clusters().iter().filter(|row| license_server(row) == Some(address));
         let ids: Vec<String> = rows.map(|row| row.id.clone()).collect();
         if ids.is_empty() {
-            return advice(
+            return warning(
                 &format!("The issuer {address} is on one replica, so all logins end with it."),
                 "Change the issuer to the URL of a load balancer, and update the redirect URI at \
                  your identity provider. Agents update their clusters automatically.",
                 "muster auth activate --enterprise --issuer URL/dex --redirect URL/authorization-code/callback",
             );
         }
-        advice(
+        warning(
             &format!(
                 "{address} leads to one replica, and is the license server of {}.",
                 clusters(&ids)
             ),
             "Configure the agents of these clusters with the address of a load balancer in front \
              of all replicas. For a manually enrolled cluster, run this command in the directory \
-             where you first ran muster cluster enroll, and give its agent the new credentials.",
+             where you first ran muster cluster create, and give its agent the new credentials.",
             "muster cluster create ID --cluster PACHD --enterprise-server-address BALANCER",
         )
     };
@@ -233,7 +233,7 @@ pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<Do
 
 pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFinding> {
     let Some(options) = &config.backups else {
-        return vec![advice(
+        return vec![warning(
             "No backups are scheduled.",
             "Restart the replicas one at a time with --backup-schedule @hourly and a --backup-to that they share (in Helm, \
              backup.schedule and backup.to).",
@@ -245,7 +245,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     if let Destination::Folder(folder) = &options.destination
         && is_inside(folder, &config.data)
     {
-        findings.push(advice(
+        findings.push(warning(
             "The backups are in the data folder, and would be lost with it.",
             "Restart the replicas one at a time with a --backup-to on other storage.",
             "",
@@ -255,7 +255,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     let now = i64::try_from(now.as_seconds()).unwrap_or_default();
     let last = options.schedule.up_to(now).unwrap_or(now);
     if options.schedule.after(now).is_none_or(|next| next - last > BACKUP_GAP_SECONDS_MAX) {
-        findings.push(advice(
+        findings.push(warning(
             "Backups are more than a week apart.",
             "Restart the replicas one at a time with --backup-schedule @hourly.",
             "",
@@ -268,12 +268,11 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
         .flat_map(|replica| &replica.status)
         .flat_map(|status| &status.problem_labels);
     if labels.any(|label| label.starts_with("backups_")) {
-        let finding = advice(
+        findings.push(warning(
             "A backup has failed or is missing.",
             "Follow the advice for the backup problem listed below.",
             "",
-        );
-        findings.push(DoctorFinding { severity: "warning".to_owned(), ..finding });
+        ));
     }
     findings
 }
@@ -296,7 +295,7 @@ pub(super) async fn other_backups(server: &'static ServerContext) -> Vec<BackupN
 pub(super) fn backup_groups(Facts { other_backups, .. }: &Facts) -> Vec<DoctorFinding> {
     let finding = |newest: &BackupName| {
         let group = format!("{:016x}", newest.group);
-        advice(
+        warning(
             &format!(
                 "The destination has backups of a second group, {group}, such as {newest}. Unless \
                  that group is an unconfirmed restore, a restore of the latest backup fails."

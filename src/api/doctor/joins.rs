@@ -9,7 +9,7 @@ use muster_config::Config;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
 
 use super::availability::api_address;
-use super::{Facts, advice};
+use super::{Facts, warning};
 
 /// A replica that takes longer, for example behind a firewall, is not checked.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,10 +29,10 @@ pub(super) fn voters(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> 
              join.",
             missing.join(", ")
         );
-        return vec![advice(text, &remedy, "")];
+        return vec![warning(text, &remedy, "")];
     }
 
-    vec![advice(
+    vec![warning(
         text,
         "Run three replicas. In Helm, set replicas. After muster init, extend initial-cluster and \
          run muster bundle. Otherwise, start each with --join and a join token from this command.",
@@ -77,7 +77,7 @@ pub(super) fn host_certificates(facts: &Facts) -> Vec<DoctorFinding> {
             wanted.push(host);
         }
     }
-    vec![advice(
+    vec![warning(
         &format!(
             "The certificate at {} lacks that address, so no replica with an empty disk can join \
              the group there.",

@@ -1,4 +1,4 @@
-//! The checks of `muster doctor` and of the console's checklist. They only read: advice is neither an
+//! The checks of `muster doctor` and of the console's checklist. They only read: a finding is neither an
 //! incident nor a part of the group's health.
 
 mod access;
@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use muster_actors::context::ServerContext;
 use muster_backup::BackupName;
-use muster_base::release::Release;
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
@@ -45,8 +44,6 @@ struct Facts {
 
 struct Check {
     name: &'static str,
-    /// Every new check needs this, so that an upgrade does not fail the scripts that run `doctor`.
-    added_in: Option<Release>,
     subject: &'static str,
     passed_text: &'static str,
     /// A value of the JSON output, which must not be reworded.
@@ -60,7 +57,6 @@ const CHECKS: &[Check] = &[
         subject: "License",
         passed_text: "The license is valid",
         goal: "There is a valid license",
-        added_in: None,
         find: access::license,
     },
     Check {
@@ -68,7 +64,6 @@ const CHECKS: &[Check] = &[
         subject: "Authentication",
         passed_text: "Auth is active",
         goal: "Auth is active",
-        added_in: None,
         find: access::auth,
     },
     Check {
@@ -76,7 +71,6 @@ const CHECKS: &[Check] = &[
         subject: "TLS",
         passed_text: "Connections are encrypted",
         goal: "Connections are encrypted",
-        added_in: None,
         find: access::tls,
     },
     Check {
@@ -84,7 +78,6 @@ const CHECKS: &[Check] = &[
         subject: "Sign-in",
         passed_text: "Sign-in is set up for users",
         goal: "A login for users is set up",
-        added_in: None,
         find: access::login,
     },
     Check {
@@ -92,7 +85,6 @@ const CHECKS: &[Check] = &[
         subject: "Sign-in restrictions",
         passed_text: "All configured restrictions are enforced",
         goal: "No connector has a restriction without effect",
-        added_in: Some(Release::V0_7),
         find: access::restrictions,
     },
     Check {
@@ -100,7 +92,6 @@ const CHECKS: &[Check] = &[
         subject: "One-time codes",
         passed_text: "No connector leads around a required code",
         goal: "No connector admits users without the code that another one requires",
-        added_in: Some(Release::V0_9),
         find: access::totp,
     },
     Check {
@@ -108,7 +99,6 @@ const CHECKS: &[Check] = &[
         subject: "Administrators",
         passed_text: "There is an administrator besides root",
         goal: "Somebody besides root is an administrator",
-        added_in: None,
         find: access::administrators,
     },
     Check {
@@ -116,7 +106,6 @@ const CHECKS: &[Check] = &[
         subject: "Agents",
         passed_text: "Every enrolled cluster has an agent",
         goal: "Every enrolled cluster has an agent",
-        added_in: None,
         find: access::agents,
     },
     Check {
@@ -124,7 +113,6 @@ const CHECKS: &[Check] = &[
         subject: "Enrollment tokens",
         passed_text: "No missing or expired token was found",
         goal: "No agent is known to lack a token for enrolling again",
-        added_in: Some(Release::V0_6),
         find: access::enrollments,
     },
     Check {
@@ -132,7 +120,6 @@ const CHECKS: &[Check] = &[
         subject: "Addresses for users",
         passed_text: "No invalid or local address was found",
         goal: "No cluster has a user address that is invalid, or local to each user's machine",
-        added_in: Some(Release::V0_11),
         find: access::user_addresses,
     },
     Check {
@@ -140,7 +127,6 @@ const CHECKS: &[Check] = &[
         subject: "Directory synchronization",
         passed_text: "No problem was found",
         goal: "No followed directory is known to miss a leaver",
-        added_in: Some(Release::V0_6),
         find: access::directories,
     },
     Check {
@@ -148,7 +134,6 @@ const CHECKS: &[Check] = &[
         subject: "Automatic locks",
         passed_text: "None needs a review",
         goal: "No lock by a directory rests only on an address",
-        added_in: Some(Release::V0_7),
         find: access::address_locks,
     },
     Check {
@@ -156,7 +141,6 @@ const CHECKS: &[Check] = &[
         subject: "Number of replicas",
         passed_text: "At least three replicas vote",
         goal: "The group has at least three voters",
-        added_in: None,
         find: joins::voters,
     },
     Check {
@@ -164,7 +148,6 @@ const CHECKS: &[Check] = &[
         subject: "Certificates of the hosts",
         passed_text: "No certificate was found that lacks its host's address",
         goal: "No replica is known to have a certificate without the address of its host",
-        added_in: Some(Release::V0_11),
         find: joins::host_certificates,
     },
     Check {
@@ -172,7 +155,6 @@ const CHECKS: &[Check] = &[
         subject: "Zones",
         passed_text: "The replicas are in several zones, or declare none",
         goal: "The voters are not known to share one zone",
-        added_in: None,
         find: availability::zones,
     },
     Check {
@@ -180,7 +162,6 @@ const CHECKS: &[Check] = &[
         subject: "Replica placement",
         passed_text: "No single point of failure was found",
         goal: "The quorum is not known to depend on one node or zone",
-        added_in: Some(Release::V0_7),
         find: availability::failure_domains,
     },
     Check {
@@ -188,7 +169,6 @@ const CHECKS: &[Check] = &[
         subject: "Regions",
         passed_text: "No imbalance or disagreement between regions was found",
         goal: "Of several regions, none is needed for the quorum, and all have the same variables",
-        added_in: Some(Release::V0_9),
         find: availability::regions,
     },
     Check {
@@ -196,7 +176,6 @@ const CHECKS: &[Check] = &[
         subject: "Names of regions",
         passed_text: "No two regions differ only in case",
         goal: "No two regions differ only in case",
-        added_in: Some(Release::V0_10),
         find: availability::region_names,
     },
     Check {
@@ -204,7 +183,6 @@ const CHECKS: &[Check] = &[
         subject: "Installation bundles",
         passed_text: "No difference between hosts was found",
         goal: "No host has another bundle than the others",
-        added_in: Some(Release::V0_6),
         find: availability::bundles,
     },
     Check {
@@ -212,7 +190,6 @@ const CHECKS: &[Check] = &[
         subject: "Upgrade",
         passed_text: "No finalization is overdue",
         goal: "No upgrade has waited a week for its finalization",
-        added_in: Some(Release::V0_7),
         find: availability::upgrade,
     },
     Check {
@@ -220,7 +197,6 @@ const CHECKS: &[Check] = &[
         subject: "Server address of clusters",
         passed_text: "No managed cluster depends on a single replica",
         goal: "No managed cluster depends on one replica",
-        added_in: None,
         find: availability::addresses,
     },
     Check {
@@ -228,7 +204,6 @@ const CHECKS: &[Check] = &[
         subject: "Public address",
         passed_text: "No failure was found",
         goal: "No part of a public address is known to fail",
-        added_in: Some(Release::V0_6),
         find: availability::public_address,
     },
     Check {
@@ -236,7 +211,6 @@ const CHECKS: &[Check] = &[
         subject: "Backups",
         passed_text: "All replicas see a recent backup",
         goal: "All replicas see a recent backup",
-        added_in: None,
         find: availability::backups,
     },
     Check {
@@ -244,7 +218,6 @@ const CHECKS: &[Check] = &[
         subject: "Backups of other groups",
         passed_text: "None was found in the destination",
         goal: "No second group is known to write to the backup destination",
-        added_in: Some(Release::V0_8),
         find: availability::backup_groups,
     },
     Check {
@@ -252,7 +225,6 @@ const CHECKS: &[Check] = &[
         subject: "Audit log",
         passed_text: "No limit shortens its retention",
         goal: "The audit log is kept for its whole retention time",
-        added_in: Some(Release::V0_8),
         find: audit::retention,
     },
     Check {
@@ -260,7 +232,6 @@ const CHECKS: &[Check] = &[
         subject: "Alerts about Muster",
         passed_text: "They are sent to a receiver",
         goal: "Problems of Muster reach somebody",
-        added_in: None,
         find: alerts::receivers,
     },
     Check {
@@ -268,7 +239,6 @@ const CHECKS: &[Check] = &[
         subject: "Watchdog",
         passed_text: "A complete outage of Muster would be reported",
         goal: "A stop of all replicas reaches somebody",
-        added_in: Some(Release::V0_6),
         find: alerts::watchdog,
     },
     Check {
@@ -276,7 +246,6 @@ const CHECKS: &[Check] = &[
         subject: "Alerts about clusters",
         passed_text: "Every cluster has a receiver",
         goal: "The loss of each cluster reaches somebody",
-        added_in: None,
         find: alerts::losses,
     },
     Check {
@@ -284,7 +253,6 @@ const CHECKS: &[Check] = &[
         subject: "Tier names",
         passed_text: "No misspelling of the tier production was found",
         goal: "No tier only resembles production",
-        added_in: None,
         find: alerts::tiers,
     },
     Check {
@@ -292,7 +260,6 @@ const CHECKS: &[Check] = &[
         subject: "Tiers",
         passed_text: "Every cluster has a tier",
         goal: "Every cluster has a tier",
-        added_in: Some(Release::V0_9),
         find: alerts::missing_tiers,
     },
     Check {
@@ -300,7 +267,6 @@ const CHECKS: &[Check] = &[
         subject: "Clusters of receivers and policies",
         passed_text: "None is missing or unknown",
         goal: "Every receiver and policy matches a cluster, and names only registered ones",
-        added_in: Some(Release::V0_9),
         find: alerts::matches,
     },
     Check {
@@ -308,7 +274,6 @@ const CHECKS: &[Check] = &[
         subject: "Open problems",
         passed_text: "There are none",
         goal: "No problem is open",
-        added_in: None,
         find: alerts::problems,
     },
 ];
@@ -339,32 +304,14 @@ pub(crate) async fn examine(
         members_by_bundle: server.replica.members_by_bundle(),
     };
     let run_all = move |_: &_| CHECKS.iter().map(|check| check.run(&facts)).collect();
-    let mut checks: Vec<DoctorCheck> = admission.search(call, run_all).await?;
-    if call.is_client_before(Release::V0_7) {
-        omit_later_advice(&mut checks, call);
-    }
+    let checks: Vec<DoctorCheck> = admission.search(call, run_all).await?;
     Ok(DoctorResponse { checks })
-}
-
-/// Command lines before 0.7.0 fail for any finding, so they get only the advice of their own release.
-fn omit_later_advice(checks: &mut [DoctorCheck], call: &Call) {
-    let is_later = |added_in: Option<Release>| added_in.is_some_and(|it| call.is_client_before(it));
-    // The checks themselves stay, because those command lines reject an unknown name in `--ignore`.
-    for check in checks {
-        check.findings.retain(|finding| !is_later(Release::parse(&finding.added_in)));
-    }
 }
 
 impl Check {
     fn run(&self, facts: &Facts) -> DoctorCheck {
         let mut findings = (self.find)(facts);
         findings.truncate(FINDINGS_MAX);
-        if let Some(release) = self.added_in {
-            // A check can gain advice in a later release.
-            for finding in findings.iter_mut().filter(|finding| finding.added_in.is_empty()) {
-                finding.added_in = release.to_string();
-            }
-        }
         DoctorCheck {
             name: self.name.to_owned(),
             subject: self.subject.to_owned(),
@@ -375,13 +322,26 @@ impl Check {
     }
 }
 
+/// An improvement, or a choice that may be deliberate. It fails `muster doctor` only with `--strict`.
 fn advice(text: &str, remedy: &str, command: &str) -> DoctorFinding {
+    with_severity("advice", text, remedy, command)
+}
+
+/// Something does not work, is unsafe, or would not survive an ordinary failure.
+fn warning(text: &str, remedy: &str, command: &str) -> DoctorFinding {
+    with_severity("warning", text, remedy, command)
+}
+
+fn critical(text: &str, remedy: &str, command: &str) -> DoctorFinding {
+    with_severity("critical", text, remedy, command)
+}
+
+fn with_severity(severity: &str, text: &str, remedy: &str, command: &str) -> DoctorFinding {
     DoctorFinding {
-        severity: "advice".to_owned(),
+        severity: severity.to_owned(),
         text: text.to_owned(),
         remedy: remedy.to_owned(),
         command: command.to_owned(),
-        added_in: String::new(),
     }
 }
 

@@ -9,5 +9,6 @@ pub(crate) mod expected_auth;
 pub(crate) mod field_limits;
 pub(crate) mod metadata_size;
 pub(crate) mod rate_limit;
+pub(crate) mod release;
 pub(crate) mod request_metrics;
 pub(crate) mod size;

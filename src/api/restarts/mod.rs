@@ -10,10 +10,8 @@ use std::time::Duration;
 use muster_actors::context::ServerContext;
 use muster_log::{GrantRestartLease, Internal, RejectionKind, RestartLease};
 use muster_proto::v1::TakeRestartLeaseRequest;
-use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::State;
-use muster_state::level::Feature;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -36,7 +34,6 @@ pub(crate) async fn take_for_rollout(
     state: &State,
     rollout: &TakeRestartLeaseRequest,
 ) -> Result<Obstacle, Status> {
-    require_feature(state, Feature::RestartLease, "the restart lease")?;
     if rollout.holder.is_empty() || rollout.replicas.is_empty() {
         return Err(Status::invalid_argument("holder and replicas must not be empty"));
     }
@@ -85,8 +82,7 @@ async fn take_to_stop(server: &'static ServerContext, name: &str) -> Result<Obst
     let now = server.now();
     let group = group_status(server).await;
     match Turns::new(state.restart_lease(), &group, now).lease_for_stop(name) {
-        Ok(lease) if state.has(Feature::RestartLease) => grant(server, &state, lease).await,
-        Ok(_) => Ok(None),
+        Ok(lease) => grant(server, &state, lease).await,
         Err(obstacle) => Ok(Some(obstacle)),
     }
 }
@@ -97,10 +93,6 @@ async fn grant(
     mut lease: RestartLease,
 ) -> Result<Obstacle, CallError> {
     lease.number = state.next_restart_lease_number();
-    if !state.has(Feature::RolloutRevisions) {
-        lease.revision.clear();
-        lease.pause_max_us = 0;
-    }
 
     let call = Call::internal(Internal::LicenseServer, Instant::now() + REQUEST_TIMEOUT);
     match server.monitor.send(call, GrantRestartLease { lease: Some(lease) }).await {

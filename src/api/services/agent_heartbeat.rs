@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use muster_base::release::Release;
 use muster_log::{AgentKind, AgentReport, Label, ProbeResult};
 use muster_proto::v1::{AgentReport as WireReport, AgentSetup};
 use muster_replica::Reader;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::attributes::check_report;
-use muster_state::level::Feature;
 use muster_state::{State, limits};
 use muster_system::saturating_cast;
 use muster_types::component::Component;
@@ -26,7 +26,7 @@ const INTERVAL_MIN: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(crate) struct AgentHeartbeat {
-    /// `None` if the report is invalid, or if the group does not support reports.
+    /// `None` if the report is invalid.
     pub(crate) report: Option<Box<AgentReport>>,
     pub(crate) kind: AgentKind,
     /// The recommended time until the next heartbeat.
@@ -51,35 +51,38 @@ impl AgentHeartbeat {
 
     fn new(report: Result<WireReport, &str>, id: &str, state: &State) -> Self {
         let interval = recommended_interval(state, id);
-        let kind =
-            agent_kind(report.as_ref().map_or(AgentSetup::Unspecified, WireReport::setup), state);
+        let kind = agent_kind(report.as_ref().map_or(AgentSetup::Unspecified, WireReport::setup));
         let report = report
             .map_err(str::to_owned)
             .and_then(|report| checked(report, interval))
             .inspect_err(|reason| debug!(id, reason, "report of an agent ignored"));
-        if !state.has(Feature::FleetMonitoring) {
-            return AgentHeartbeat { report: None, kind, interval };
-        }
 
         let report = report.ok().map(|mut report| {
-            report.is_recommended &= state.has(Feature::Incidents);
-            if !state.has(Feature::Probes) {
-                report.probes.clear();
-            }
-            if state.has(Feature::Timelines) {
-                add_login_refusal(&mut report, id, state);
-            }
+            add_login_refusal(&mut report, id, state);
             omit_covered_problems(&mut report, id, state);
             Box::new(with_known_region(report, id, state))
         });
         AgentHeartbeat { report, kind, interval }
     }
+
+    /// Adds a warning to the probes of an agent that is more than one release old.
+    pub(crate) fn with_release(mut self, release: Option<Release>) -> Self {
+        let server = Release::current();
+        if let Some(agent) = release.filter(|agent| *agent < server && !agent.works_with(server))
+            && let Some(report) = &mut self.report
+            && report.probes.len() < limits::PROBES_MAX
+        {
+            report.probes.push(ProbeResult {
+                name: "agent".to_owned(),
+                outcome: ProbeOutcome::Warning.into(),
+                detail: format!("the agent's release {agent} is too old: upgrade the agent"),
+            });
+        }
+        self
+    }
 }
 
-fn agent_kind(setup: AgentSetup, state: &State) -> AgentKind {
-    if !state.has(Feature::RestoreChecklist) {
-        return AgentKind::Unspecified;
-    }
+fn agent_kind(setup: AgentSetup) -> AgentKind {
     match setup {
         AgentSetup::Unspecified => AgentKind::Unknown,
         AgentSetup::EnrollmentToken => AgentKind::WithToken,
@@ -109,12 +112,6 @@ fn add_login_refusal(report: &mut AgentReport, id: &str, state: &State) {
 
 /// Keeps a problem that has another incident from opening a second one.
 fn omit_covered_problems(report: &mut AgentReport, id: &str, state: &State) {
-    // The rules of earlier levels would report each cluster as lost when Muster's license expires.
-    let is_license = Component::of_problem(&report.problem) == Some(Component::License);
-    if is_license && !state.has(Feature::Timelines) {
-        report.problem.clear();
-    }
-
     // A managed cluster has the condition `token`.
     let is_managed = state.fleet().get(id).is_some_and(|it| it.health.protection().is_some());
     for probe in &mut report.probes {
@@ -200,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_are_stored_if_the_group_supports_them() {
+    fn reports_are_stored() {
         let agent = AgentHeartbeat::new(Ok(report()), "a", &monitored());
         assert_eq!(agent.interval, INTERVAL_MIN);
         let stored = agent.report.unwrap();
@@ -208,8 +205,6 @@ mod tests {
         assert_eq!(stored.problem, "pachd does not respond");
         let label = Label { key: "team".to_owned(), value: "data".to_owned() };
         assert_eq!(stored.labels, [label]);
-        let older = AgentHeartbeat::new(Ok(report()), "a", &State::default());
-        assert_eq!((older.report, older.interval), (None, INTERVAL_MIN));
     }
 
     #[test]
@@ -217,6 +212,19 @@ mod tests {
         let report = WireReport { interval: None, ..report() };
         let agent = AgentHeartbeat::new(Ok(report), "a", &monitored());
         assert_eq!(agent.report.unwrap().interval_ms, 60_000);
+    }
+
+    #[test]
+    fn an_old_agent_is_one_warning_in_a_valid_report() {
+        let probes = |release| {
+            let agent = AgentHeartbeat::new(Ok(report()), "a", &monitored());
+            let stored = agent.with_release(release).report.unwrap();
+            check_report(&stored).unwrap();
+            stored.probes.into_iter().map(|probe| probe.detail).collect::<Vec<_>>()
+        };
+        let warning = "the agent's release 0.9 is too old: upgrade the agent";
+        assert_eq!(probes(Release::parse("0.9.0")), [warning]);
+        assert!(probes(Some(Release::current())).is_empty());
     }
 
     #[test]

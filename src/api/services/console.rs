@@ -7,7 +7,6 @@ use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
 use muster_actors::context::local_api::FromSharedPort;
 use muster_base::net::metadata::TOKEN;
 use muster_proto::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse, console_server};
-use muster_state::level::Feature;
 use muster_state::limits;
 use tonic::{Request, Response, Status};
 
@@ -50,7 +49,7 @@ impl console_server::Console for ConsoleService {
 
         let token = request.metadata().get(TOKEN).and_then(|it| it.to_str().ok());
         let path = match token {
-            Some(token) if state.auth().is_on() && state.has(Feature::SignInRecords) => {
+            Some(token) if state.auth().is_on() => {
                 let kind = SessionKind::Link { seconds };
                 let code = ConsoleSessions(self.server).start(call, token, kind).await?;
                 format!("/console/sign-in/link?code={code}")

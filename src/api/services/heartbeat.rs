@@ -20,6 +20,7 @@ use muster_types::heartbeat_metadata;
 use tonic::{Request, Response, Status};
 
 use super::agent_heartbeat::AgentHeartbeat;
+use crate::caller::client_release;
 use crate::middleware::admission::RequestAdmission;
 
 /// Admits a heartbeat, and returns the future that records it. An `async fn` would keep two copies
@@ -37,6 +38,7 @@ pub(super) fn start(
 
     // Pachyderm clusters send no report.
     let report = heartbeat_metadata::report(request.metadata());
+    let release = report.as_ref().and_then(|_| client_release(request.metadata()));
     let mut beat = beat_of(request.into_inner());
 
     Ok(async move {
@@ -44,6 +46,7 @@ pub(super) fn start(
         let mut interval = None;
         if let Some(report) = report {
             let agent = AgentHeartbeat::read(report, &beat.id, &server.reader, call.deadline).await;
+            let agent = agent.with_release(release);
             beat.report = agent.report;
             beat.set_agent(agent.kind);
             interval = Some(agent.interval);

@@ -15,7 +15,6 @@ use muster_pachyderm::identity_v2::OidcClient;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::fleet::{Cluster, Fleet};
-use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use muster_types::heartbeat_metadata;
 use tonic::Status;
@@ -41,7 +40,7 @@ pub(crate) fn registration_error(
 ) -> Status {
     let is_id_taken = is_rejection(&error, RejectionKind::ClusterIdTaken);
     let mut status = Status::from(error);
-    if new.by_agent && state.has(Feature::AgentBesidePachd) {
+    if new.by_agent {
         heartbeat_metadata::insert_agent_secret(status.metadata_mut());
     }
 

@@ -24,7 +24,6 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::health::timeline::Liveness;
 use muster_state::incidents::ReceiverSet;
 use muster_state::incidents::{Incident, IncidentUpdate};
-use muster_state::level::Feature;
 use muster_state::monitoring::sentences::downtime_cause;
 use muster_state::{LogTime, State};
 use muster_views::shell::quote;
@@ -60,10 +59,11 @@ impl incident_server::Incident for IncidentService {
         let response = self.admission.search(&call, move |search| {
             let stored = if request.all { Some(state.incidents().iter()) } else { None };
             let resolved = stored.into_iter().flatten().filter(|it| !it.is_open()).cloned();
-            let matching = search.scan(state.open_incidents().chain(resolved)).filter(|it| {
-                let is_its_own = it.is_about_cluster() && it.subject == request.cluster;
-                it.severity() >= min_severity && (request.cluster.is_empty() || is_its_own)
-            });
+            let matching =
+                search.scan(state.incidents().open().cloned().chain(resolved)).filter(|it| {
+                    let is_its_own = it.is_about_cluster() && it.subject == request.cluster;
+                    it.severity() >= min_severity && (request.cluster.is_empty() || is_its_own)
+                });
             most_severe(&links, &state, matching, &request, now)
         });
         Ok(response_with_age(response.await?, age))
@@ -123,11 +123,6 @@ impl incident_server::Incident for IncidentService {
 }
 
 fn find(state: &State, id: u64) -> Result<&Arc<Incident>, Status> {
-    if !state.has(Feature::Incidents) {
-        return Err(Status::failed_precondition(
-            "incidents are not recorded until all voters run this release: retry later",
-        ));
-    }
     let incident = state.incidents().get(id);
     incident.ok_or_else(|| Status::not_found(format!("there is no incident {id}")))
 }

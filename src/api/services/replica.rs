@@ -8,7 +8,6 @@ use bytes::Bytes;
 use muster_actors::backup::BackUpSoon;
 use muster_actors::context::ServerContext;
 use muster_actors::identity::ReencryptSecrets;
-use muster_base::release::Release;
 use muster_cluster::group::{GroupMemberStatus, PeerStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
 use muster_cluster::net::NoStatus;
@@ -339,12 +338,7 @@ impl replica_server::Replica for ReplicaService {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
 
-        let mut group = group_status(self.server).await;
-        // Earlier command lines take their exit code from the level alone.
-        if call.is_client_before(Release::V0_6) {
-            group.health = group.health.map(group_health::findings::including_outside_failures);
-        }
-        Ok(Response::new(group))
+        Ok(Response::new(group_status(self.server).await))
     }
 
     async fn diagnostics(

@@ -6,7 +6,6 @@ use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, StraySender, restore_server,
 };
-use muster_state::level::Feature;
 use muster_state::management::restores::AgentPolicies;
 use muster_state::quarantine::UnknownCluster;
 use muster_state::{LogTime, State};
@@ -81,8 +80,7 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
 
 fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {
     let sender = match cluster.agent {
-        AgentKind::Unspecified if state.has(Feature::RestoreChecklist) => StraySender::Pachd,
-        AgentKind::Unspecified => StraySender::Unspecified,
+        AgentKind::Unspecified => StraySender::Pachd,
         AgentKind::Unknown => StraySender::Agent,
         AgentKind::WithToken => StraySender::AgentWithToken,
         AgentKind::WithCredentials => StraySender::AgentWithCredentials,

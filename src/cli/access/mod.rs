@@ -14,7 +14,6 @@ use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
 use muster_text::go_duration;
 use muster_views::management::{end_text, resource_text};
-use muster_views::own_access;
 use serde::Serialize;
 
 use self::review::ReviewFormat;
@@ -41,7 +40,6 @@ pub(crate) enum Access {
     /// Print who has which role in which cluster, and why.
     ///
     /// The exit code is 7 if the report lacks a cluster or is outdated for one.
-    #[command(alias = "review")]
     List(Box<Query>),
     /// Print the roles of one user, group or robot, and why it has them.
     ///
@@ -74,13 +72,11 @@ fn with_hint_of_own_clusters(failure: Failure) -> Failure {
 pub(crate) struct Query {
     /// E-mail address or login name of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
     principal: Option<String>,
-    #[arg(long = "user", alias = "principal", value_name = "PRINCIPAL", hide = true, conflicts_with_all = ["principal", "all"])]
-    flagged_principal: Option<String>,
     /// Print the roles of everybody, at Muster and at the clusters.
     #[arg(long, conflicts_with = "principal")]
     all: bool,
     /// Print your own clusters, even if you may read the roles of everybody.
-    #[arg(long, conflicts_with_all = ["principal", "flagged_principal", "all"])]
+    #[arg(long, conflicts_with_all = ["principal", "all"])]
     mine: bool,
     /// Only these roles of the report.
     #[arg(long, value_name = "ROLE", value_delimiter = ',')]
@@ -130,8 +126,8 @@ impl Query {
         let response =
             server.call(server.management().get_own_access(GetOwnAccessRequest {})).await;
         let access = match response {
-            Ok(access) => own_access::complete(access),
-            // The server is of an earlier release, or its auth is off.
+            Ok(access) => access,
+            // The server's auth is off.
             Err(status) if !self.mine && status.code() == tonic::Code::Unimplemented => {
                 return Ok(None);
             }
@@ -147,7 +143,7 @@ impl Query {
     }
 
     fn has_options_of_review(&self) -> bool {
-        let has_name = self.principal.is_some() || self.flagged_principal.is_some() || self.all;
+        let has_name = self.principal.is_some() || self.all;
         let has_filter = !self.includes_muster()
             || self.selection.needs_details()
             || !self.role.is_empty()
@@ -160,7 +156,6 @@ impl Query {
     }
 
     async fn run(mut self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
-        self.principal = self.principal.or(self.flagged_principal.take());
         split_ids(&server, &mut self.cluster).await;
 
         let filter = Some(self.cluster_filter(&server).await?);

@@ -371,8 +371,5 @@ fn why(status: &Status) -> &str {
     if status.code() == tonic::Code::PermissionDenied {
         return "that needs the role accessViewer";
     }
-    if status.code() == tonic::Code::Unimplemented {
-        return "the server runs an earlier release";
-    }
     status.message()
 }

@@ -14,8 +14,7 @@ use super::problem::{Problems, SourceLocation};
 use super::request::{Request, attributes, batches};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::cluster::effects::{is_unsupported, warn_about_unknown_effects};
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 /// The changes of clusters in one request. With the other steps, it must fit the limit without auth.
 const CLUSTERS_BYTES_TARGET: usize = 24 << 10;
@@ -62,8 +61,11 @@ pub(super) async fn effects(
 
         let response = match server.call(server.management().plan(request)).await {
             Ok(response) => response,
-            Err(status) if is_unsupported(&status) || is_too_large(&status) => {
-                warn_about_unknown_effects();
+            Err(status) if is_too_large(&status) => {
+                output::write_stderr_line(
+                    "warning: the server cannot compute the effects on access and alerts, so none \
+                     are shown, and a permission error may occur after some changes have been applied",
+                );
                 check_clusters(server, document, plan, problems).await?;
                 return Ok(Effects::default());
             }
@@ -135,7 +137,7 @@ fn check_failure(server: &Server, status: &Status) -> Failure {
 }
 
 fn is_too_large(status: &Status) -> bool {
-    ErrorReason::of_response(status) == Some(ErrorReason::RequestTooLarge)
+    ErrorReason::of(status) == Some(ErrorReason::RequestTooLarge)
 }
 
 fn step(change: &Change) -> Option<(&Change, PlanStep)> {

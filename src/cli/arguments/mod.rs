@@ -4,6 +4,6 @@ pub mod confirm;
 pub(crate) mod labels;
 pub(crate) mod list_edit;
 pub mod listing;
-pub(crate) mod name;
 pub(crate) mod shown;
 pub(crate) mod times;
+pub(crate) mod user;

@@ -36,6 +36,12 @@ pub(super) struct Choice<'a> {
 
 impl Choice<'_> {
     pub(super) async fn connect(self) -> Result<Server, Failure> {
+        let mut server = self.choose().await?;
+        Box::pin(server.check_release()).await;
+        Ok(server)
+    }
+
+    async fn choose(&self) -> Result<Server, Failure> {
         let Some(address) = &self.connection.address else { return self.by_context().await };
         if address.source == Source::Variable
             && let Some(pachd) = self.addressed_pachd().await?

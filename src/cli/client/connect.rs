@@ -36,6 +36,7 @@ use tonic_prost::ProstCodec;
 
 use super::connection::{Connection, Source};
 use super::dial;
+use super::release::GuardedChannel;
 use super::target::Target;
 use crate::client::config::NamedContext;
 use crate::environment::Environment;
@@ -77,7 +78,7 @@ pub struct Server {
     pub info: ClusterInfo,
     /// The first answer; `None` for a connection to exactly one address.
     pub(super) found: Option<Found>,
-    channel: ServerChannel,
+    pub(super) channel: GuardedChannel,
     metadata: RequestMetadata,
 }
 
@@ -111,7 +112,7 @@ fn staleness_value(max: Duration) -> Option<MetadataValue<Ascii>> {
     format!("{}ms", max.as_millis()).parse().ok()
 }
 
-pub(crate) type AuthorizedChannel = InterceptedService<ServerChannel, RequestMetadata>;
+pub(crate) type AuthorizedChannel = InterceptedService<GuardedChannel, RequestMetadata>;
 
 /// A proxy without a working replica answers with a page, which gRPC takes for a damaged message.
 fn explain_proxy_error(status: Status) -> Status {
@@ -134,7 +135,7 @@ impl Server {
             context: NamedContext::default(),
             info: ClusterInfo::default(),
             found: None,
-            channel,
+            channel: GuardedChannel { inner: channel, distant_release: None },
             metadata: RequestMetadata {
                 token: None,
                 deadline: invocation.deadline,
@@ -185,7 +186,7 @@ impl Server {
     /// Keeps all further requests at the replica that has answered first.
     pub fn stay_at_replica(&mut self) {
         if let Some(found) = &self.found {
-            self.channel = ServerChannel::fixed(found.channel.clone());
+            self.channel.inner = ServerChannel::fixed(found.channel.clone());
         }
     }
 
@@ -219,7 +220,7 @@ impl Server {
         Some(&self.found.as_ref()?.discovery.as_ref()?.group)
     }
 
-    /// False for a pachd, and for a release that does not tell its replicas.
+    /// False for a pachd.
     pub(crate) fn is_muster(&self) -> bool {
         self.group().is_some()
     }
@@ -305,7 +306,7 @@ impl Server {
 
     /// A client without the caller's metadata, as pachctl requests the version.
     pub fn version(&self) -> VersionClient<ServerChannel> {
-        VersionClient::new(self.channel.clone())
+        VersionClient::new(self.channel.inner.clone())
     }
 
     pub fn replica(&self) -> ReplicaClient<AuthorizedChannel> {

@@ -63,6 +63,6 @@ mod tests {
         assert_eq!(address("b.example:9", 5, "grpcs://a:1").unwrap(), "grpcs://b.example:5");
         assert_eq!(address("[::1]:9", 5, "localhost:1").unwrap(), "grpc://[::1]:5");
         assert_eq!(address("127.0.0.1:9", 5, "a.example:1"), None);
-        assert_eq!(address("b.example:9", 0, "a.example:1"), None, "an older release");
+        assert_eq!(address("b.example:9", 0, "a.example:1"), None, "no port");
     }
 }

@@ -93,7 +93,7 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
             failure.hint("run muster auth activate --enterprise")
         }
         Code::Unimplemented => failure
-            .hint("the server may run an older release of Muster: upgrade all replicas")
+            .hint("if the server runs the previous release of Muster, upgrade all replicas")
             .hint("if it is a Pachyderm server, name a Muster replica with --address"),
         // The text of tonic for a connection that broke before the response.
         Code::Unknown if status.message() == "transport error" => failure

@@ -243,18 +243,13 @@ async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan
 }
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
-    let is_dry_run = request.dry_run;
     let explicit_changes =
         ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() };
 
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
-    let effects = if is_dry_run {
-        effects::of_dry_run(response.effects)
-    } else {
-        response.effects.unwrap_or_default()
-    };
+    let effects = response.effects.unwrap_or_default();
     Ok(Plan { clusters: response.changed, ids: response.ids, effects, explicit_changes })
 }
 

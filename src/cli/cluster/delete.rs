@@ -9,7 +9,6 @@ use tonic::Code;
 
 use super::fleet_failure;
 use crate::arguments::confirm::ConfirmOptions;
-use crate::arguments::name::ClusterId;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Format;
 use crate::output::{self, Failure};
@@ -17,8 +16,8 @@ use crate::pachctl::delete_cluster::delete_client;
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    #[command(flatten)]
-    id: ClusterId,
+    /// ID of the cluster.
+    id: String,
     /// Keep the OIDC clients that its enrollment has linked to it, so that users can still log in there.
     #[arg(long)]
     keep_clients: bool,
@@ -49,7 +48,7 @@ impl Delete {
         options.show_plan(&shown)?;
 
         if !options.dry_run {
-            let question = format!("This will delete the cluster {}", self.id.get());
+            let question = format!("This will delete the cluster {}", self.id);
             options
                 .confirm(&question, &shown, Box::pin(self.plan(&server)), |current| {
                     *current == plan
@@ -60,10 +59,10 @@ impl Delete {
 
         match options.remote.output {
             Format::Table if options.dry_run => Ok(()),
-            Format::Table => output::data(&format!("cluster {} is deleted\n", self.id.get())),
+            Format::Table => output::data(&format!("cluster {} is deleted\n", self.id)),
             Format::Json => {
                 let result = DeletionJson {
-                    id: self.id.get(),
+                    id: &self.id,
                     dry_run: options.dry_run,
                     changes: &plan.changes,
                     deleted_clients: &plan.deleted_clients,
@@ -74,10 +73,10 @@ impl Delete {
     }
 
     async fn plan(&self, server: &Server) -> Result<Plan, Failure> {
-        let request = DescribeRequest { id: self.id.get().to_owned() };
+        let request = DescribeRequest { id: self.id.clone() };
         let described = server.call(server.fleet().describe(request)).await.map_err(|status| {
             if status.code() == Code::NotFound {
-                return Failure::new(format!("there is no cluster {:?}", self.id.get()))
+                return Failure::new(format!("there is no cluster {:?}", self.id))
                     .hint("muster cluster list");
             }
             fleet_failure(server, "cannot find the cluster at", &status)
@@ -116,7 +115,7 @@ impl Delete {
 
     async fn apply(&self, server: &Server, plan: &Plan) -> Result<(), Failure> {
         // The cluster comes first: if that is refused, its logins must continue to work.
-        let request = DeleteClusterRequest { id: self.id.get().to_owned() };
+        let request = DeleteClusterRequest { id: self.id.clone() };
         let deleted = server.call(server.license().delete_cluster(request)).await;
         deleted.map_err(|status| fleet_failure(server, "cannot delete the cluster at", &status))?;
 

@@ -18,7 +18,6 @@ use super::event::{self, EventJson, event_json};
 use super::format::{FleetFormat, yaml};
 use super::list::fetch_page;
 use super::{fleet_failure, management, no_match};
-use crate::arguments::name::ClusterId;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::go_format::{self, time_json};
@@ -28,8 +27,8 @@ use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    #[command(flatten)]
-    id: ClusterId,
+    /// ID of the cluster.
+    id: String,
     #[command(flatten)]
     connection: Connection,
     /// Output format. `name` and `csv` have only the fields of `muster cluster list`.
@@ -40,7 +39,7 @@ pub(crate) struct Describe {
 impl Describe {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        let request = DescribeRequest { id: self.id.get().to_owned() };
+        let request = DescribeRequest { id: self.id.clone() };
         let response = match server.call(server.fleet().describe(request)).await {
             Ok(response) => response,
             Err(status) if status.code() == Code::NotFound => {
@@ -62,19 +61,16 @@ impl Describe {
 
     /// The failure, which names the first cluster whose ID starts with the given text, or resembles it.
     async fn unknown_cluster(&self, server: &Server) -> Result<Failure, Failure> {
-        let request = ListRequest {
-            id_prefix: self.id.get().to_owned(),
-            page_size: 1,
-            ..ListRequest::default()
-        };
+        let request =
+            ListRequest { id_prefix: self.id.clone(), page_size: 1, ..ListRequest::default() };
         let response = fetch_page(server, request).await?;
-        let failure = Failure::new(format!("no cluster is registered as {:?}", self.id.get()));
+        let failure = Failure::new(format!("no cluster is registered as {:?}", self.id));
         if let Some(similar) = response.clusters.first() {
             return Ok(failure.hint(format!("muster cluster describe {}", similar.id)));
         }
 
         let all = fetch_page(server, ListRequest::default()).await?.clusters;
-        Ok(no_match::unknown_name(failure, "cluster", self.id.get(), all.iter().map(|it| &it.id)))
+        Ok(no_match::unknown_name(failure, "cluster", &self.id, all.iter().map(|it| &it.id)))
     }
 }
 
@@ -302,7 +298,7 @@ mod tests {
             registered:        2021-05-20T18:40:00Z (1d ago)
             managed:           no
 
-            probes: not checked: this needs an agent of release 0.7.0 or later, and a finalized upgrade of Muster
+            probes: not checked: no agent has reported any
 
             EXPECTED OR RECEIVED  AGE         HEARTBEAT
             2021-05-21T19:19:00Z  21m00s ago  missed

@@ -5,25 +5,16 @@ use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
 pub(crate) use muster_views::effects::are_same;
 use serde::Serialize;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::client::connect::Server;
 use crate::output;
 
-pub(super) const UNKNOWN_EFFECTS: &str =
-    "the server cannot compute the effects on access and alerts, so none are shown";
-
-/// The dry run of one request. It is empty if the server cannot make it.
+/// The dry run of one request.
 pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, Status> {
     let request =
         PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
-    match Box::pin(server.call(server.management().plan(request))).await {
-        Err(status) if is_unsupported(&status) => {
-            warn_about_unknown_effects();
-            Ok(PlanResponse::default())
-        }
-        result => result,
-    }
+    Box::pin(server.call(server.management().plan(request))).await
 }
 
 pub(crate) fn text(effects: &Effects) -> String {
@@ -66,24 +57,4 @@ pub(crate) fn json(effects: &Effects) -> Vec<EffectJson<'_>> {
     });
     let incomplete = effects.incomplete.then_some(EffectJson::Incomplete { kind: "incomplete" });
     items.map(EffectJson::Known).chain(incomplete).collect()
-}
-
-/// Whether `Plan` has failed because replicas run an earlier release.
-pub(crate) fn is_unsupported(status: &Status) -> bool {
-    [Code::Unimplemented, Code::FailedPrecondition].contains(&status.code())
-}
-
-pub(crate) fn warn_about_unknown_effects() {
-    output::write_stderr_line(&format!(
-        "warning: {UNKNOWN_EFFECTS}, and a permission error may occur after some changes have \
-         been applied"
-    ));
-}
-
-/// The effects in the response to a dry run. Warns if an earlier release has returned none.
-pub(crate) fn of_dry_run(effects: Option<Effects>) -> Effects {
-    if effects.is_none() {
-        warn_about_unknown_effects();
-    }
-    effects.unwrap_or_default()
 }

@@ -125,11 +125,6 @@ impl Create {
             failure
         })?;
         let token = created.token.unwrap_or_default();
-        if self.reusable && !token.reusable {
-            return Err(Failure::new("the server does not support reusable tokens: upgrade it")
-                .hint("upgrade all replicas"));
-        }
-
         let address = address_for_clusters(&server, created.shared_address);
         let setup = AgentSetup {
             cluster: &token.cluster,

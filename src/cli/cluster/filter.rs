@@ -12,7 +12,7 @@ use crate::arguments::labels::{self, LabelFlag};
 
 // Not doc comments: clap would print them as descriptions of the commands.
 
-// Filters that `fleet set` has, too, where `--region` and `--tier` are new values.
+// Filters that `cluster update` has, too, where `--region` and `--tier` are new values.
 #[derive(Debug, Default, Args)]
 pub(crate) struct HealthFilter {
     /// Only clusters in these states, such as `down,unknown`.

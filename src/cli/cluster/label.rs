@@ -5,7 +5,6 @@ use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRe
 
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
-use super::ids::split_ids;
 use super::list::fetch_page;
 use super::no_match;
 use super::update::show_changes;
@@ -18,8 +17,6 @@ pub(crate) struct Label {
     /// of IDs, a filter can select the clusters.
     #[arg(required = true, value_name = "ID|KEY=VALUE|KEY-")]
     words: Vec<String>,
-    #[arg(long = "cluster", value_name = "ID", hide = true)]
-    flagged_ids: Vec<String>,
     #[command(flatten)]
     options: ChangeOptions,
     // The last one, as clap continues its heading.
@@ -28,17 +25,15 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let (ids, changes) = split_words(&self.words)?;
-        let filter = targets([&*self.flagged_ids, &ids].concat(), self.filter.to_message())?;
+        let filter = targets(ids, self.filter.to_message())?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        split_ids(&server, &mut self.flagged_ids).await;
-        let filter = Some(ClusterFilter { ids: [self.flagged_ids, ids].concat(), ..filter });
         no_match::warn_of_filter(&server, &self.filter.to_message()).await;
         for key in &changes.remove_labels {
-            warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
+            warn_if_reported(&server, filter.clone(), key).await;
         }
-        let request = SetAttributesRequest { filter, ..changes };
+        let request = SetAttributesRequest { filter: Some(filter), ..changes };
         show_changes(&server, &request, invocation.environment.time_zone().unwrap_or_default())
             .await;
         self.options.change(&server, async || Ok(request.clone())).await

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use muster_proto::v1::{
-    ClusterFilter, ClusterState, ListOrder, ListRequest, ListResponse, Liveness,
-};
+use muster_proto::v1::{ClusterFilter, ListOrder, ListRequest, ListResponse, Liveness};
 use muster_views::cluster::Cluster;
 use muster_views::fleet::STATES;
 use muster_views::urgency::{self, ListPart, OutagePhase};
@@ -183,17 +181,6 @@ pub(crate) async fn fetch_page(
     server: &Server,
     request: ListRequest,
 ) -> Result<ListResponse, Failure> {
-    let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
     let response = server.call(server.fleet().list(request)).await;
-    let response =
-        response.map_err(|status| fleet_failure(server, "cannot list the fleet of", &status))?;
-    // An older release ignores the filter, and scripts would change the wrong clusters.
-    if is_filtered && response.clusters.iter().any(|it| it.state() == ClusterState::Unspecified) {
-        return Err(Failure::new(format!(
-            "the replica {} runs an older release, which cannot filter clusters",
-            server.address
-        ))
-        .hint("upgrade all replicas"));
-    }
-    Ok(response)
+    response.map_err(|status| fleet_failure(server, "cannot list the fleet of", &status))
 }

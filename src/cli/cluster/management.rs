@@ -12,7 +12,7 @@ pub(super) fn is_rotating(cluster: &Cluster) -> bool {
     cluster.management.as_ref().is_some_and(|it| it.rotation_requested_at.is_some())
 }
 
-/// For `fleet describe`.
+/// For `cluster describe`.
 pub(super) fn lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
     let Some(it) = &cluster.management else { return vec![("managed", "no".to_owned())] };
     let fields = management_fields(it, |time| ago(time.as_ref(), now));

@@ -51,7 +51,6 @@ pub(crate) enum Cluster {
     /// Register a new or existing cluster, activate its auth and login, and prepare its agent.
     ///
     /// It shows a plan first, deletes nothing, and can be repeated after any failure.
-    #[command(alias = "enroll")]
     Create(Box<enroll::Enroll>),
     /// Change the region, tier or heartbeat interval of clusters, or silence them. Other settings stay.
     Update(Box<update::Update>),

@@ -35,7 +35,7 @@ pub(crate) struct OverviewJson<'a> {
 }
 
 impl ManagementOverview {
-    /// None if a request fails, as with an earlier release or a role that does not show the fleet.
+    /// None if a request fails, as with a role that does not show the fleet.
     pub(crate) async fn fetch(server: &Server) -> Option<ManagementOverview> {
         let [mut license, mut policies, mut locks] = [(); 3].map(|()| server.management());
         let requests = async {

@@ -7,10 +7,8 @@ use muster_base::calendar::TimeInput;
 use muster_proto::v1::{ClusterFilter, ReportRequest, ReportResponse};
 use muster_views::availability::{csv_header, csv_rows, forgotten_clusters, parse_month};
 use prost_types::Timestamp;
-use tonic::Code;
 
 use super::filter::{Filter, Selection};
-use super::ids::split_ids;
 use super::report_format::{downtimes_table, report_json, report_table};
 use super::{fleet_failure, list, no_match};
 use crate::arguments::times::past_period;
@@ -23,8 +21,6 @@ pub(crate) struct Report {
     /// Only these clusters. The table then also lists each downtime with its cause.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    #[arg(long = "cluster", alias = "id", value_name = "ID", hide = true)]
-    flagged_ids: Vec<String>,
     /// A calendar month in UTC as the period, such as `2030-01`.
     #[arg(long, value_parser = parse_month, conflicts_with_all = ["since", "until"])]
     month: Option<Range<Timestamp>>,
@@ -59,10 +55,8 @@ enum ReportFormat {
 }
 
 impl Report {
-    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        split_ids(&server, &mut self.flagged_ids).await;
-        self.ids.append(&mut self.flagged_ids);
         no_match::warn_of_filter(&server, &self.filter.to_message()).await;
 
         let period = past_period(self.since, self.until, &invocation.environment);
@@ -126,12 +120,6 @@ impl Report {
 }
 
 async fn fetch_page(server: &Server, request: ReportRequest) -> Result<ReportResponse, Failure> {
-    server.call(server.fleet().report(request)).await.map_err(|status| {
-        let failure = fleet_failure(server, "cannot get a report of", &status);
-        if status.code() == Code::Unimplemented {
-            failure.hint("name a Muster replica of this release with --address")
-        } else {
-            failure
-        }
-    })
+    let response = server.call(server.fleet().report(request)).await;
+    response.map_err(|status| fleet_failure(server, "cannot get a report of", &status))
 }

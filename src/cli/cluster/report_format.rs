@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, ReportResponse};
 use muster_text::format_duration;
-use muster_views::availability::{
-    confirmed_downtime, covered_until, milliseconds, percent, report_state,
-};
+use muster_views::availability::{covered_until, milliseconds, percent, report_state};
 use muster_views::license::License;
 use serde::Serialize;
 
@@ -27,7 +25,7 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
         .column("ID", |it| &it.id)
         .column("STATE", report_state)
         .optional("AVAILABILITY", |it| it.availability?.up_ppm.map(percent_text))
-        .optional("DOWNTIME", |it| Some(duration(confirmed_downtime(&it.availability?))))
+        .optional("DOWNTIME", |it| Some(duration(it.availability?.confirmed_downtime)))
         .optional("UNKNOWN", |it| Some(duration(it.availability?.unknown_time)))
         .optional("TIMES", |it| Some(it.availability?.downtimes))
         .optional("PLANNED", |it| Some(duration(it.availability?.planned_downtime)))

@@ -12,7 +12,6 @@ use tonic::Status;
 
 use super::change::{Mode, Plan, check_found, targets};
 use super::filter::Filter;
-use super::ids::split_ids;
 use super::management::is_rotating;
 use super::{fleet_failure, no_match, sample};
 use crate::arguments::confirm::ConfirmOptions;
@@ -27,8 +26,6 @@ pub(crate) struct RotateSecrets {
     /// IDs of the clusters. Instead, a filter or `--all` can select them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    #[arg(long = "cluster", value_name = "ID", hide = true, conflicts_with = "all")]
-    flagged_ids: Vec<String>,
     /// All managed clusters.
     #[arg(long, conflicts_with = "ids")]
     all: bool,
@@ -52,15 +49,12 @@ struct RotationJson<'a> {
 
 impl RotateSecrets {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let RotateSecrets { ids, mut flagged_ids, all, wait, options, filter } = self;
+        let RotateSecrets { ids, all, wait, options, filter } = self;
         let filter = filter.to_message();
         let all = all && filter == ClusterFilter::default();
-        let mut filter =
-            if all { filter } else { targets([&*flagged_ids, &ids].concat(), filter)? };
+        let mut filter = if all { filter } else { targets(ids, filter)? };
 
         let server = options.remote.connect_for_plan(invocation).await?;
-        split_ids(&server, &mut flagged_ids).await;
-        filter.ids = [flagged_ids, ids].concat();
         no_match::warn_of_filter(&server, &ClusterFilter { ids: Vec::new(), ..filter.clone() })
             .await;
         let planned = send(&server, &filter, Mode::DryRun).await?;

@@ -27,8 +27,6 @@ pub(crate) struct Update {
     /// IDs of the clusters. Instead, a filter can select them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    #[arg(long = "cluster", alias = "id", value_name = "ID", hide = true)]
-    flagged_ids: Vec<String>,
     #[command(flatten)]
     changes: Changes,
     /// With `--mute`: end the silence after this time, such as `7d`. Default: never.
@@ -98,7 +96,7 @@ impl Changes {
 
 impl Update {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let mut filter = targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?;
+        let mut filter = targets(self.ids, self.filter.to_message())?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
         split_ids(&server, &mut filter.ids).await;
         if filter.ids.is_empty()
@@ -119,11 +117,10 @@ impl Update {
         };
         let with_muting = async || {
             let mut request = request.clone();
-            if self.duration.is_some() || self.reason.is_some() {
-                let now = server_time(&server, &request, "mute with --for or --reason").await?;
-                request.muted_until = self.duration.map(|duration| after(now, duration));
-                request.mute_reason = self.reason.clone().unwrap_or_default();
+            if let Some(duration) = self.duration {
+                request.muted_until = Some(after(server_time(&server, &request).await?, duration));
             }
+            request.mute_reason = self.reason.clone().unwrap_or_default();
             Ok(request)
         };
 
@@ -239,23 +236,16 @@ fn settings(cluster: &Cluster, request: &SetAttributesRequest, zone: Zone) -> Se
     ]
 }
 
-/// Fails for an older release, which would ignore the fields that `action` needs.
-pub(crate) async fn server_time(
+/// From a dry run, which needs no other permission than the change itself.
+async fn server_time(
     server: &Server,
     request: &SetAttributesRequest,
-    action: &str,
 ) -> Result<Timestamp, Failure> {
     let request = SetAttributesRequest { dry_run: true, ..request.clone() };
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
-    response.time.ok_or_else(|| older_release(server, action))
-}
-
-pub(crate) fn older_release(server: &Server, action: &str) -> Failure {
-    let address = &server.address;
-    Failure::new(format!("the replica {address} runs an older release, which cannot {action}"))
-        .hint("upgrade all replicas")
+    Ok(response.time.unwrap_or_default())
 }
 
 pub(crate) fn after(time: Timestamp, duration: Duration) -> Timestamp {

@@ -39,14 +39,6 @@ pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> Str
         parts.push(format!("Removed:\n{}", removals_table(Some(&removed), now)));
     }
     parts.extend(directory.gaps.iter().map(gap_text));
-    // A server of release 0.5.0 sends no gaps.
-    if directory.gaps.is_empty() && !directory.unmatched.is_empty() {
-        parts.push(gap_text(&DirectoryGap {
-            text: "These accounts match no active SCIM user.".to_owned(),
-            subjects: directory.unmatched.clone(),
-            ..DirectoryGap::default()
-        }));
-    }
     if total(directory.held.as_ref()) > 0 {
         parts.push(format!(
             "Waiting for approval:\n{}",

@@ -147,7 +147,7 @@ fn advice_lines(incident: &Incident, cluster: Option<&Cluster>) -> Vec<(&'static
     vec![("next step", step.advice.to_owned()), ("runbook", runbook)]
 }
 
-/// The link, or without one the command that prints the runbook. Older servers name no runbook.
+/// The link, or without one the command that prints the runbook.
 fn runbook_reference(incident: &Incident) -> String {
     if incident.runbook.is_empty() {
         return String::new();

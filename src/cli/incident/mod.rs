@@ -6,7 +6,6 @@ pub(crate) mod summary;
 
 use std::collections::BTreeSet;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use muster_base::net::error_reason::ErrorReason;
 use muster_proto::v1::{
@@ -22,9 +21,7 @@ use self::format::{description_json, format_description, format_list};
 use self::reference::Reference;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
-use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
-use crate::cluster::ids::split_ids;
 use crate::cluster::scope::ScopeFlags;
 use crate::output::{self, Exit, Failure};
 
@@ -90,10 +87,7 @@ impl List {
 pub(crate) struct Describe {
     /// ID of the incident, as in `muster incident list`, or of a cluster for its most severe open
     /// incident. Write `cluster:ID` if the cluster's ID is a number.
-    #[arg(required = true)]
-    id: Option<Reference>,
-    #[arg(long, value_name = "ID", hide = true, conflicts_with = "id", value_parser = Reference::of_cluster)]
-    cluster: Option<Reference>,
+    id: Reference,
     #[command(flatten)]
     remote: Remote,
 }
@@ -101,10 +95,7 @@ pub(crate) struct Describe {
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let ids = match self.id.or(self.cluster) {
-            Some(reference) => reference.resolve(&server).await?,
-            None => Vec::new(),
-        };
+        let ids = self.id.resolve(&server).await?;
         let (id, others) =
             ids.split_first().ok_or_else(|| Failure::new("there is no such incident"))?;
         if !others.is_empty() {
@@ -133,14 +124,6 @@ pub(crate) struct Acknowledge {
     /// cluster's ID is a number. If one is unknown or resolved, none is acknowledged.
     #[arg(value_name = "ID", required = true)]
     ids: Vec<Reference>,
-    #[arg(
-        long,
-        value_name = "ID",
-        hide = true,
-        conflicts_with = "ids",
-        value_parser = NonEmptyStringValueParser::new()
-    )]
-    cluster: Vec<String>,
     /// A note for other operators, such as who is working on it. It replaces an earlier one.
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
@@ -154,17 +137,11 @@ struct AcknowledgedJson<'a> {
 }
 
 impl Acknowledge {
-    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
-        let mut references = BTreeSet::from_iter(self.ids);
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let references = BTreeSet::from_iter(self.ids);
         check_count(references.len())?;
 
         let server = self.remote.connect(invocation).await?;
-        split_ids(&server, &mut self.cluster).await;
-        for id in &self.cluster {
-            let reference = Reference::of_cluster(id);
-            references
-                .insert(reference.map_err(|problem| Failure::new(problem).exit(Exit::Usage))?);
-        }
         let mut ids = BTreeSet::new();
         for reference in references {
             ids.extend(reference.resolve(&server).await?);
@@ -177,8 +154,7 @@ impl Acknowledge {
         let response = server.call(server.incident().acknowledge(request)).await;
         if let Err(status) = response {
             let failure = failure(&server, "cannot acknowledge incidents of", &status);
-            let is_resolved =
-                ErrorReason::of_response(&status) == Some(ErrorReason::IncidentResolved);
+            let is_resolved = ErrorReason::of(&status) == Some(ErrorReason::IncidentResolved);
             return Err(match ids.as_slice() {
                 [id] if is_resolved => failure
                     .cause("an incident is resolved when the cluster recovers, or when you silence the cluster")
@@ -237,9 +213,6 @@ fn failure(server: &Server, what: &str, status: &Status) -> Failure {
             .hint("write cluster:ID if you mean a cluster whose ID is a number"),
         Code::FailedPrecondition => Failure::new(status.message()),
         Code::InvalidArgument => failure.exit(Exit::Usage),
-        Code::Unimplemented if !is_auth_inactive(status) => {
-            failure.hint("this server has no incidents: upgrade it, or use muster cluster list")
-        }
         _ => failure,
     }
 }

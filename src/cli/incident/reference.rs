@@ -21,19 +21,16 @@ impl FromStr for Reference {
         if let Ok(id) = text.parse() {
             return Ok(Reference::Incident(id));
         }
-        Reference::of_cluster(text.strip_prefix("cluster:").unwrap_or(text))
-    }
-}
-
-impl Reference {
-    pub(super) fn of_cluster(id: &str) -> Result<Reference, &'static str> {
+        let id = text.strip_prefix("cluster:").unwrap_or(text);
         // The server would take an empty ID for all clusters.
         if id.is_empty() {
             return Err("give the ID of an incident or of a cluster");
         }
         Ok(Reference::Cluster(id.to_owned()))
     }
+}
 
+impl Reference {
     /// The IDs of the incidents, the most severe first. Fails if a cluster has no open incident.
     pub(super) async fn resolve(&self, server: &Server) -> Result<Vec<u64>, Failure> {
         let cluster = match self {

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster_cluster::folder::stored_format;
 use muster_views::shell::quote;
 use toml::Table;
 
@@ -130,6 +131,11 @@ impl Install {
         let wanted = settings::parse(&plan.result.text(SETTINGS))?;
         let activation = plan.activation(target);
         if activation == Activation::Restart {
+            let mut others = Site::from_settings(&plan.result.text(SETTINGS))?.hosts;
+            others.retain(|host| host.name != plan.replica());
+            let stored_level = stored_format(&target.data);
+            Box::pin(LocalReplica::of(&wanted).check_release_of(&others, stored_level)).await?;
+
             if let Some(folder) = settings::backup_folder(&wanted) {
                 systemd::prepare_backup_folder(folder, owner)?;
             }

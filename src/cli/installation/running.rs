@@ -7,19 +7,23 @@ use futures::future::join_all;
 use muster_base::net::address::Address;
 use muster_base::net::failover::Discovery;
 use muster_base::net::failover::probe::{self, Outcome};
+use muster_base::release::Release;
 use muster_replica::health::UNUSED_KEY_LINE;
 use tokio::time::{Instant, sleep};
 use toml::Table;
 
 use super::settings::{self, API_PORT, OPS_PORT};
+use super::site::Host;
 use super::target::DataKeyUse;
 use crate::health::{self, ProbeResult};
 use crate::output::{self, Failure};
+use crate::upgrade::skipping::{self, RunningReplica};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 /// For the other voters before a restart, and for this replica afterwards.
 const WAIT_MAX: Duration = Duration::from_mins(1);
+const METRICS_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) struct LocalReplica {
     ops: SocketAddr,
@@ -78,6 +82,35 @@ impl LocalReplica {
         Ok(())
     }
 
+    /// Fails if this release cannot run beside the replicas that run on the `others`.
+    /// `stored_level` is the feature level in the data folder of this host.
+    pub(super) async fn check_release_of(
+        &self,
+        others: &[Host],
+        stored_level: Option<u32>,
+    ) -> Result<(), Failure> {
+        let own_release = release_at(&self.ops.to_string()).await;
+        // A replica that is not ready may have missed the finalization.
+        let feature_level = if self.unready_reason().await.is_none() { stored_level } else { None };
+
+        let answers = others.iter().map(|host| async move {
+            let release = self.release_of(host, own_release).await?;
+            Some(RunningReplica { name: host.name.clone(), release, feature_level })
+        });
+        let running: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
+        skipping::check(&running)
+    }
+
+    /// `None` if no replica runs there. A firewall may hide the metrics, and the discovery of 0.11
+    /// and earlier has no version. The release of this host's replica is then the best guess.
+    async fn release_of(&self, host: &Host, own_release: Option<Release>) -> Option<Release> {
+        if let Some(release) = release_at(&host.with_port(self.ops.port())).await {
+            return Some(release);
+        }
+        let discovery = self.discover(&host.with_port(self.api.port())).await?;
+        discovery.version.as_deref().and_then(Release::parse).or(own_release)
+    }
+
     /// Waits until the group would keep its quorum without this replica.
     pub(super) async fn wait_until_dispensable(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + WAIT_MAX;
@@ -117,8 +150,7 @@ impl LocalReplica {
         let answers = join_all(own.replicas.values().map(|address| self.discover(address))).await;
         for (address, answer) in own.replicas.values().zip(answers) {
             match answer.filter(|answer| answer.group == own.group) {
-                // A replica before 0.6.0 tells no name, and any working one can stand for this one.
-                Some(answer) if answer.name == own.name && answer.has_quorum && !is_own_counted => {
+                Some(answer) if answer.name == own.name && answer.has_quorum => {
                     is_own_counted = true;
                 }
                 Some(answer) if answer.has_no_vote => (),
@@ -142,6 +174,14 @@ impl LocalReplica {
     }
 }
 
+/// From the metrics, in which every release tells its version without a token.
+async fn release_at(ops: &str) -> Option<Release> {
+    let request = health::get(ops, "/metrics", METRICS_BYTES_MAX);
+    let metrics = tokio::time::timeout(PROBE_TIMEOUT, request).await.ok()?.ok()?;
+    let info = metrics.lines().find_map(|line| line.strip_prefix("muster_build_info{"))?;
+    Release::parse(info.split_once("version=\"")?.1)
+}
+
 /// Asks only a replica that the settings name, and not whatever has the default port.
 pub(super) async fn data_key_use(settings: &Table) -> DataKeyUse {
     if !settings.contains_key("ops-listen") {
@@ -157,7 +197,33 @@ pub(super) async fn data_key_use(settings: &Table) -> DataKeyUse {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_running_replica_of_a_distant_release_prevents_the_installation() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let ops = listener.local_addr().unwrap();
+        let other = tokio::spawn(async move {
+            let response = b"HTTP/1.0 200 OK\r\n\r\nmuster_build_info{version=\"0.10.0\"} 1\n";
+            while let Ok((mut stream, _)) = listener.accept().await {
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                stream.write_all(response).await.unwrap();
+            }
+        });
+        let replica = LocalReplica { ops, api: ops, scheme: "grpc" };
+        let hosts = ["b=127.0.0.1".parse::<Host>().unwrap()];
+
+        let refusal = replica.check_release_of(&hosts, None).await.unwrap_err();
+        assert!(refusal.summary().contains("b runs 0.10"), "{refusal:?}");
+        replica.check_release_of(&[], Some(10)).await.unwrap();
+
+        other.abort();
+        other.await.unwrap_err();
+        replica.check_release_of(&hosts, Some(10)).await.unwrap();
+    }
 
     #[test]
     fn a_restart_needs_a_majority_without_this_replica() {

@@ -2,9 +2,7 @@
 
 use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
 use muster_views::effects::clusters_text;
-use muster_views::management::{
-    end_text, old_agents_text, policy_fields, resource_text, selector_text,
-};
+use muster_views::management::{end_text, policy_fields, resource_text, selector_text};
 use muster_views::urgency;
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -68,8 +66,6 @@ pub(crate) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
     if lines.len() == before && plan.effects.as_ref().is_none_or(|all| all.effects.is_empty()) {
         lines.push(("affects", "no cluster".to_owned()));
     }
-
-    lines.extend(old_agents_text(plan).map(|text| ("warning", text)));
 
     let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
     format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
@@ -190,7 +186,6 @@ pub(crate) struct PlanJson<'a> {
     added: SampleJson,
     updated: SampleJson,
     removed: SampleJson,
-    old_agents: SampleJson,
     dry_run: bool,
     effects: Option<Vec<EffectJson<'a>>>,
 }
@@ -203,7 +198,6 @@ pub(crate) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> PlanJson<'_> {
         added: sample::json(plan.added.as_ref()),
         updated: sample::json(plan.updated.as_ref()),
         removed: sample::json(plan.removed.as_ref()),
-        old_agents: sample::json(plan.old_agents.as_ref()),
         dry_run,
         effects: plan.effects.as_ref().map(effects::json),
     }

@@ -25,7 +25,6 @@ use self::settings::Settings;
 use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::list_edit::{CLUSTERS, ClusterEdit};
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::Name;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
@@ -64,8 +63,8 @@ pub(crate) struct List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     remote: Remote,
 }
@@ -77,8 +76,8 @@ pub(crate) struct Describe {
     mut_group("holders", |group| group.required(true))
 )]
 pub(crate) struct Create {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -87,18 +86,18 @@ pub(crate) struct Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
     clusters: ClusterEdit,
     /// Add a principal, and keep the others, which `--principal`, `--user` and `--group` would replace.
     /// An e-mail address means a user. Can be repeated.
-    #[arg(long, value_name = "PRINCIPAL", aliases = ["add", "add-user"])]
+    #[arg(long, value_name = "PRINCIPAL")]
     add_principal: Vec<String>,
     /// Remove a principal, and keep the others. Can be repeated.
-    #[arg(long, value_name = "PRINCIPAL", aliases = ["remove", "remove-user"])]
+    #[arg(long, value_name = "PRINCIPAL")]
     remove_principal: Vec<String>,
     /// Remove the expiry.
     #[arg(long, conflicts_with_all = ["duration", "until"])]
@@ -115,8 +114,8 @@ pub(crate) struct Update {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     options: ConfirmOptions,
 }
@@ -125,7 +124,7 @@ pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), 
     match command {
         Policy::List(command) => command.run(invocation).await,
         Policy::Describe(Describe { name, remote }) => {
-            let response = list(&remote.connect(invocation).await?, name.get().to_owned()).await?;
+            let response = list(&remote.connect(invocation).await?, name.clone()).await?;
             let status = response.policies.first().cloned().unwrap_or_default();
             remote
                 .output
@@ -139,7 +138,7 @@ pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), 
         }
         Policy::Delete(Delete { name, options }) => {
             let server = options.remote.connect_for_plan(invocation).await?;
-            change(&server, name.get(), None, "", &options).await
+            change(&server, &name, None, "", &options).await
         }
         Policy::Confirm(options) => confirm(&options, invocation).await,
     }
@@ -172,7 +171,7 @@ fn selects_any(status: &PolicyStatus, clusters: &[Cluster]) -> bool {
 impl Create {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        let name = self.name.get();
+        let name = self.name.as_str();
         let empty = AccessPolicy { name: name.to_owned(), ..AccessPolicy::default() };
         let policy = self.settings.apply_to(empty, &server, invocation).await?;
         no_match::warn_of_selector(&server, &policy.selector).await;
@@ -196,7 +195,7 @@ impl Create {
 impl Update {
     async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        let name = self.name.get();
+        let name = self.name.as_str();
         let all = definitions(&server).await?;
         let mut stored =
             all.iter().filter_map(|status| Some((status.policy.as_ref()?, &status.version)));
@@ -273,10 +272,7 @@ async fn change(
     options: &ConfirmOptions,
 ) -> Result<(), Failure> {
     let mut plan = send(server, name, policy, if_version, Mode::DryRun).await?;
-    if policy.is_some_and(|policy| loses_end(policy, &plan)) {
-        return Err(Failure::new(NO_ENDS));
-    }
-    let effects = effects::of_dry_run(plan.effects.clone());
+    let effects = plan.effects.clone().unwrap_or_default();
     let shown = plan_text(name, &plan);
     options.show_plan(&shown)?;
 
@@ -307,14 +303,6 @@ async fn change(
             set_text(name, listed.policies.first())
         }
     })
-}
-
-pub(crate) const NO_ENDS: &str =
-    "the server is older than 0.6.0, and does not support temporary policies";
-
-/// An older server ignores the end.
-pub(crate) fn loses_end(policy: &AccessPolicy, plan: &PolicyPlan) -> bool {
-    policy.end.is_some() && plan.current.as_ref().is_some_and(|stored| stored.end.is_none())
 }
 
 /// None if the change affects no cluster, and has no side effect that needs an answer.

@@ -1,7 +1,6 @@
 //! `muster receiver …`: receivers of notifications about the fleet.
 
 pub(crate) mod credentials;
-mod destination;
 mod format;
 mod kinds;
 mod review;
@@ -22,7 +21,6 @@ use self::review::Review;
 pub(crate) use self::set::{Create, Update};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::Name;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Remote, request_failure};
 use crate::cluster::no_match;
@@ -44,10 +42,7 @@ pub(crate) enum Receiver {
     Create(Box<Create>),
     /// Change the given settings of a receiver, and keep the others. An empty value clears a filter.
     ///
-    /// With a new URL, recipient or credential, the receiver gets its open incidents again. If you
-    /// give a kind before the name, as in `muster receiver update webhook NAME URL`, the command
-    /// replaces all settings instead, or creates the receiver.
-    #[command(override_usage = "muster receiver update [OPTIONS] <NAME> [URL]...")]
+    /// With a new URL, recipient or credential, the receiver gets its open incidents again.
     Update(Box<Update>),
     /// Delete a receiver.
     Delete(Delete),
@@ -59,16 +54,16 @@ pub(crate) enum Receiver {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     options: ConfirmOptions,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Named {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     remote: Remote,
 }
@@ -130,10 +125,10 @@ struct RemovedJson<'a> {
 impl Delete {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        let request = RemoveReceiverRequest { name: self.name.get().to_owned() };
+        let request = RemoveReceiverRequest { name: self.name.clone() };
         let review = Review {
             verb: "remove",
-            name: self.name.get(),
+            name: &self.name,
             note: Some(REMOVAL_NOTE),
             step: Step::RemoveReceiver(request.clone()),
         };
@@ -153,8 +148,8 @@ impl Delete {
         }
 
         self.options.remote.output.print(
-            || format!("receiver {} is removed\n", self.name.get()),
-            || RemovedJson { name: self.name.get() },
+            || format!("receiver {} is removed\n", self.name),
+            || RemovedJson { name: &self.name },
         )
     }
 }
@@ -167,7 +162,7 @@ struct RetriedJson {
 impl Named {
     async fn describe(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut found = fetch(&self.remote.connect(invocation).await?).await?;
-        let name = self.name.get();
+        let name = self.name.as_str();
         if !names(&found).any(|known| known == name) {
             return Err(unknown(name, &found));
         }
@@ -179,7 +174,7 @@ impl Named {
 
     async fn test(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = TestReceiverRequest { name: self.name.get().to_owned() };
+        let request = TestReceiverRequest { name: self.name.clone() };
         let response = server.call(server.notification().test(request)).await;
         let attempts = response
             .map_err(|status| request_failure(&server, "cannot test the receiver at", &status))?
@@ -187,7 +182,7 @@ impl Named {
         self.remote
             .output
             .print(|| format::attempts_text(&attempts), || format::attempts_json(&attempts))?;
-        let name = self.name.get();
+        let name = self.name.as_str();
         let all = attempts.len();
         match attempts.iter().filter(|attempt| !attempt.error.is_empty()).count() {
             0 => Ok(()),
@@ -203,7 +198,7 @@ impl Named {
 
     async fn retry(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = RetryDeliveriesRequest { name: self.name.get().to_owned() };
+        let request = RetryDeliveriesRequest { name: self.name.clone() };
         let response = server.call(server.notification().retry(request)).await;
         let deliveries = response
             .map_err(|status| request_failure(&server, "cannot retry the deliveries of", &status))?
@@ -213,7 +208,7 @@ impl Named {
                 format!(
                     "{} is enabled; queued events and {deliveries} failed deliveries are sent \
                      now\n",
-                    self.name.get()
+                    self.name
                 )
             },
             || RetriedJson { deliveries },

@@ -43,11 +43,6 @@ impl Review<'_> {
             }
             result => result.map_err(failure)?,
         };
-        if plan.effects.is_none() && options.dry_run {
-            return Err(Failure::new(
-                "nothing was checked, because a replica runs an earlier release",
-            ));
-        }
 
         let effects = plan.effects.unwrap_or_default();
         let has_reader = options.dry_run || is_interactive();

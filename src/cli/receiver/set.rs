@@ -1,14 +1,12 @@
 //! `muster receiver create` and `muster receiver update`.
 
-use clap::{Args, ValueEnum as _};
+use clap::Args;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{NotificationReceiver, SetReceiverRequest, SetReceiverResponse};
 use muster_state::selector::REGION;
 use muster_state::selector::named_clusters::ClusterChoice;
-use muster_views::shell::quote;
 use serde::Serialize;
 
-use super::destination::{Destination, DestinationArgs};
 use super::review::Review;
 use super::settings::Settings;
 use super::{ReceiverKind, Severity, fetch, format, names, unknown};
@@ -23,14 +21,28 @@ use crate::output::{self, Exit, Failure};
 const REPLACEMENT_NOTE: &str =
     "all settings are replaced; a destination that is left out receives no more notifications";
 
+// Not a doc comment: clap would print it as the description of the commands.
+#[derive(Debug, Args)]
+struct Destination {
+    /// Letters, digits, `-`, `_` and `.`.
+    name: String,
+    /// One URL; for an Alertmanager, those of all replicas, such as `http://alerts.example:9093`. For
+    /// `email`: `smtp://HOST:587` with STARTTLS, or `smtps://HOST:465`. Optional for `pagerduty`. A path
+    /// or query is never shown again. A URL as `list` shows it means the stored one.
+    #[arg(value_name = "URL")]
+    urls: Vec<String>,
+}
+
 #[derive(Debug, Args)]
 #[command(
     mut_arg("new_secret", |flag| flag.requires("replace")),
     mut_arg("reset_credentials", |flag| flag.requires("replace"))
 )]
 pub(crate) struct Create {
+    /// Kind of the receiver.
+    kind: ReceiverKind,
     #[command(flatten)]
-    destination: DestinationArgs,
+    destination: Destination,
     #[command(flatten)]
     settings: Settings,
     /// Replace all settings of an existing receiver. Its secret and its credentials stay, unless new ones
@@ -42,35 +54,19 @@ pub(crate) struct Create {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("kind", |argument| argument.hide(true)))]
 pub(crate) struct Update {
     #[command(flatten)]
-    destination: DestinationArgs,
+    destination: Destination,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
     clusters: ClusterEdit,
     /// For `email`: add these recipients, and keep the others, which `--to` would replace.
-    #[arg(
-        long,
-        value_name = "ADDRESS",
-        value_delimiter = ',',
-        conflicts_with = "to",
-        alias = "add-to"
-    )]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', conflicts_with = "to")]
     add_recipient: Vec<String>,
     /// For `email`: remove these recipients, and keep the others.
-    #[arg(
-        long,
-        value_name = "ADDRESS",
-        value_delimiter = ',',
-        conflicts_with = "to",
-        alias = "remove-to"
-    )]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', conflicts_with = "to")]
     remove_recipient: Vec<String>,
-    /// Has no effect.
-    #[arg(long, hide = true)]
-    replace: bool,
     #[command(flatten)]
     options: ConfirmOptions,
 }
@@ -78,7 +74,7 @@ pub(crate) struct Update {
 impl Create {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         self.settings.split_ids(&self.options.remote, invocation).await?;
-        let request = complete_request(self.destination.resolve()?, self.settings)?;
+        let request = complete_request(self.kind, self.destination, self.settings)?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
         if self.replace {
             return replace(&server, request, &self.options).await;
@@ -90,29 +86,9 @@ impl Create {
 impl Update {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         self.settings.split_ids(&self.options.remote, invocation).await?;
-        let destination = self.destination.resolve()?;
-        if destination.kind.is_some() {
-            let without_kind = format!(
-                "to change only some settings, omit the kind: muster receiver update {} …",
-                quote(&destination.name)
-            );
-            if self.clusters.is_given()
-                || !self.add_recipient.is_empty()
-                || !self.remove_recipient.is_empty()
-            {
-                return Err(Failure::new("with the kind, the command replaces all settings")
-                    .hint(without_kind)
-                    .exit(Exit::Usage));
-            }
-            let request = complete_request(destination, self.settings)
-                .map_err(|failure| failure.hint(without_kind))?;
-            let server = self.options.remote.connect_for_plan(invocation).await?;
-            return replace(&server, request, &self.options).await;
-        }
-
         let server = self.options.remote.connect_for_plan(invocation).await?;
         self.clusters.split_ids(&server).await;
-        let Destination { name, urls, .. } = destination;
+        let Destination { name, urls } = self.destination;
         let all = fetch(&server).await?;
         let mut stored =
             all.receivers.iter().filter_map(|it| Some((it.receiver.as_ref()?, &it.version)));
@@ -148,20 +124,12 @@ fn replaced_lists(old: &NotificationReceiver, new: &NotificationReceiver) -> Vec
 
 /// The request for a receiver that has only the given settings.
 fn complete_request(
+    kind: ReceiverKind,
     destination: Destination,
     settings: Settings,
 ) -> Result<SetReceiverRequest, Failure> {
     let usage =
         |text: &str| Failure::new(text).hint("muster receiver create --help").exit(Exit::Usage);
-    let Some(kind) = destination.kind else {
-        let kinds =
-            ReceiverKind::value_variants().iter().filter_map(ReceiverKind::to_possible_value);
-        let kinds: Vec<String> = kinds.map(|kind| kind.get_name().to_owned()).collect();
-        return Err(usage(&format!(
-            "give the kind and then the name of the receiver; the kinds are {}",
-            kinds.join(", ")
-        )));
-    };
     if destination.urls.is_empty() && kind != ReceiverKind::Pagerduty {
         return Err(usage("the URL of the receiver is missing"));
     }

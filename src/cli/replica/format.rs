@@ -39,7 +39,7 @@ fn state_of(report: &Report) -> &'static str {
     }
 }
 
-/// Empty if an older release does not report it.
+/// Empty if the replica does not report it.
 fn disk_text(status: &ReplicaStatus) -> &'static str {
     match status.disk() {
         Disk::Unspecified => "",

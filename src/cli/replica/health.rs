@@ -7,12 +7,9 @@ use serde::Serialize;
 
 use crate::output::{Exit, Failure};
 
-/// The health in a response. An older release sends none, or no findings, so it is evaluated here.
+/// The health in a response. That of the server has priority over an evaluation here.
 pub fn health_of(group: &GroupStatus) -> GroupHealth {
-    let is_complete = |health: &GroupHealth| {
-        health.findings.len() >= health.problems.len() + health.notices.len()
-    };
-    group.health.clone().filter(is_complete).unwrap_or_else(|| group_health::evaluate(group))
+    group.health.clone().unwrap_or_else(|| group_health::evaluate(group))
 }
 
 pub(crate) fn level_name(health: &GroupHealth) -> &'static str {
@@ -116,7 +113,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// The response of an older release, without the health.
+    /// Without the health, which [`health_of`] then evaluates.
     pub(crate) fn group(replicas: Vec<Report>) -> GroupStatus {
         GroupStatus { group: "ab".repeat(16), replicas, ..GroupStatus::default() }
     }

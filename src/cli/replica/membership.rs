@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::{
-    AbandonRequest, ConfigureMembershipRequest, GroupStatus, MintJoinTokenRequest,
-    MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest, Report,
+    AbandonRequest, AcceptClockRequest, ConfigureMembershipRequest, GroupStatus,
+    MintJoinTokenRequest, MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest,
+    Report,
 };
 use muster_text::go_duration;
 use serde::Serialize;
@@ -16,7 +17,6 @@ use tonic::{Code, Status};
 use super::{fetch_group, find_replica};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
-use crate::client::group_settings;
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::go_format;
 use crate::license_authority::{parse_time, to_message};
@@ -332,7 +332,8 @@ impl Configure {
         let server = self.remote.connect(invocation).await?;
         let failed = |status| super::regions::configure_failure(&server, &status);
         if let Some(until) = self.accept_clock {
-            group_settings::accept_clock(&server, to_message(until)).await.map_err(failed)?;
+            let request = AcceptClockRequest { until: Some(to_message(until)) };
+            server.call(server.membership().accept_clock(request)).await.map_err(failed)?;
         }
         if self.voters.is_some() || self.dead_after.is_some() {
             let request = ConfigureMembershipRequest {

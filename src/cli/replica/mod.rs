@@ -23,9 +23,6 @@ pub(crate) enum Replica {
     List(ListOptions),
     /// Print the status of the group and of each replica. The exit codes are those of `list`.
     Describe(Remote),
-    /// Runs `muster replica describe`.
-    #[command(hide = true)]
-    Status(Remote),
     /// Create a join token and print the command that starts the new replica.
     Add(membership::Add),
     /// Create a join token for one replica and print only the token.
@@ -61,7 +58,7 @@ pub(crate) struct TransferLeader {
 pub(crate) async fn run(command: Replica, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Replica::List(options) => list(&options, invocation).await,
-        Replica::Describe(remote) | Replica::Status(remote) => describe(&remote, invocation).await,
+        Replica::Describe(remote) => describe(&remote, invocation).await,
         Replica::Add(command) => command.run(invocation).await,
         Replica::Token(command) => command.run(invocation).await,
         Replica::Promote(command) => command.run(invocation).await,

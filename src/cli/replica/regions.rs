@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
+use muster_proto::v1::{
+    GroupStatus, LeaderPreference, RaftTimeouts, Report, SetLeaderPreferenceRequest,
+    SetTimeoutsRequest,
+};
 use muster_system::saturating_cast;
 use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
@@ -12,7 +15,6 @@ use tonic::Status;
 
 use super::fetch_group;
 use crate::client::connect::{Invocation, Server};
-use crate::client::group_settings;
 use crate::client::remote::{Remote, request_failure};
 use crate::output::Failure;
 
@@ -66,22 +68,10 @@ pub(super) fn configure_failure(server: &Server, status: &Status) -> Failure {
     request_failure(server, "cannot configure the group of", status)
 }
 
-/// A replica of the previous release would ignore the request.
-fn require_support(group: &GroupStatus) -> Result<(), Failure> {
-    if group.leader_preference.is_none() {
-        return Err(Failure::new(
-            "this replica runs a release without support for regions: upgrade it",
-        )
-        .hint("upgrade all replicas first"));
-    }
-    Ok(())
-}
-
 impl Prefer {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let group = fetch_group(&server).await?;
-        require_support(&group)?;
 
         let mut regions: Vec<String> = Vec::new();
         for region in self.regions.iter().map(|region| region.trim()) {
@@ -93,7 +83,8 @@ impl Prefer {
 
         let interval_seconds = if self.none { 0 } else { self.interval.as_secs() };
         let preference = LeaderPreference { regions, interval_seconds };
-        let response = group_settings::set_leader_preference(&server, &preference).await;
+        let request = SetLeaderPreferenceRequest { preference: Some(preference.clone()) };
+        let response = server.call(server.membership().set_leader_preference(request)).await;
         response.map_err(|status| configure_failure(&server, &status))?;
         self.remote.output.print(
             || format!("preferred regions: {}\n", preference_text(&preference)),
@@ -141,7 +132,6 @@ impl Timeouts {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let group = fetch_group(&server).await?;
-        require_support(&group)?;
         if !self.auto && self.election.is_none() {
             return self.remote.output.print(
                 || format!("{}\n{}", timeouts_text(&group), round_trip_lines(&group)),
@@ -155,7 +145,8 @@ impl Timeouts {
             election_ms: millis(self.election),
             heartbeat_ms: millis(self.heartbeat),
         };
-        let response = group_settings::set_timeouts(&server, timeouts).await;
+        let request = SetTimeoutsRequest { timeouts: Some(timeouts) };
+        let response = server.call(server.membership().set_timeouts(request)).await;
         response.map_err(|status| configure_failure(&server, &status))?;
 
         let done = if self.auto {

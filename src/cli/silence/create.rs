@@ -19,7 +19,7 @@ use crate::output::{self, Exit, Failure};
 pub(super) struct Settings {
     /// Name of the silence. Without other clusters, it is also the ID of its one cluster. For a new
     /// silence with a selector or `--cluster`, it is optional.
-    #[arg(value_name = "NAME", required_unless_present_any = ["selector", "region", "tier", "label", "cluster", "name_flag"])]
+    #[arg(value_name = "NAME", required_unless_present_any = ["selector", "region", "tier", "label", "cluster"])]
     name: Option<String>,
     /// IDs of single clusters, instead of a selector. Without `--at` or `--schedule`, other clusters
     /// with a silence of this name keep it.
@@ -28,8 +28,6 @@ pub(super) struct Settings {
     /// IDs of single clusters, such as `payroll,search`.
     #[arg(long, value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
     pub(super) cluster: Vec<String>,
-    #[arg(long = "name", value_name = "NAME", hide = true)]
-    name_flag: Option<String>,
     #[command(flatten)]
     pub(super) times: Times,
     #[command(flatten)]
@@ -64,17 +62,15 @@ impl Settings {
     /// A single `--cluster` names the silence too.
     pub(super) fn name(&self) -> Option<&str> {
         let only_cluster = if self.cluster.len() == 1 { self.cluster.first() } else { None };
-        self.name_flag.as_ref().or(self.name.as_ref()).or(only_cluster).map(String::as_str)
+        self.name.as_ref().or(only_cluster).map(String::as_str)
     }
 
     pub(super) fn has_default_name(&self) -> bool {
-        self.name.is_none() && self.name_flag.is_none()
+        self.name.is_none()
     }
 
-    /// With `--name`, the first positional argument is an ID as well.
     pub(super) fn ids(&self) -> Vec<String> {
-        let first = self.name.iter().filter(|_| self.name_flag.is_some());
-        self.cluster.iter().chain(first).chain(&self.ids).cloned().collect()
+        self.cluster.iter().chain(&self.ids).cloned().collect()
     }
 
     /// The request with the given settings. `stored` is the silence that it changes.
@@ -144,7 +140,7 @@ impl Settings {
                 .exit(Exit::Usage));
         }
         // The first cluster would be left out without a message.
-        if is_name_a_cluster && self.name_flag.is_none() && !ids.iter().any(|id| id == name) {
+        if is_name_a_cluster && !ids.iter().any(|id| id == name) {
             let problem =
                 format!("{name:?} is a cluster: the first argument is the name of the silence");
             return Err(Failure::new(problem).exit(Exit::Usage));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::plan::plan_of;
-use super::{check_registered, compat, fetch, is_from_older_server, scripts, unknown_silence};
+use super::{check_registered, fetch, scripts, unknown_silence};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::effects::EffectJson;
@@ -19,37 +19,41 @@ use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct End {
+    #[command(flatten)]
+    target: Target,
+    /// Also delete the schedule, so that the silence does not start again.
+    #[arg(long, conflicts_with = "cluster")]
+    delete: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Target {
     /// Name of the silence, or the ID of a silenced cluster.
-    #[arg(required_unless_present_any = ["cluster", "name_flag"])]
+    #[arg(required_unless_present = "cluster")]
     name: Option<String>,
-    #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with = "name")]
-    name_flag: Option<String>,
     /// End the named silence only for these clusters, and succeed if it is already over. Without a
     /// name, end all your silences that were started at once for them and have an end. If a cluster
     /// has none of yours, somebody else's maintenance ends, after a question at a terminal.
     #[arg(long, value_name = "ID")]
     cluster: Vec<String>,
-    /// Also delete the schedule, so that the silence does not start again.
-    #[arg(long, conflicts_with = "cluster")]
-    delete: bool,
     #[command(flatten)]
     options: ChangeOptions,
 }
 
 impl End {
     /// `muster silence delete` is the same command with `--delete`.
-    pub(super) fn with_schedule(self) -> End {
-        End { delete: true, ..self }
+    pub(super) fn with_schedule(target: Target) -> End {
+        End { target, delete: true }
     }
 
-    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.options.remote.connect_for_plan(invocation).await?;
-        split_ids(&server, &mut self.cluster).await;
-        let name = self.name.or(self.name_flag);
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let Target { name, mut cluster, options } = self.target;
+        let server = options.remote.connect_for_plan(invocation).await?;
+        split_ids(&server, &mut cluster).await;
         match name.as_deref() {
-            None => check_registered(&server, &self.cluster).await?,
+            None => check_registered(&server, &cluster).await?,
             // An unset variable of a script must not end the silence of a colleague.
-            Some("") if !self.cluster.is_empty() => {
+            Some("") if !cluster.is_empty() => {
                 return Err(Failure::new("the name of the silence is empty").exit(Exit::Usage));
             }
             Some(_) => {}
@@ -57,14 +61,14 @@ impl End {
 
         let request = EndSilenceRequest {
             name: name.unwrap_or_default(),
-            clusters: self.cluster,
+            clusters: cluster,
             delete_schedule: self.delete,
             ..EndSilenceRequest::default()
         };
         if request.clusters.is_empty() {
-            end_by_name(&server, request, &self.options).await
+            end_by_name(&server, request, &options).await
         } else {
-            end_for_clusters(&server, request, &self.options).await
+            end_for_clusters(&server, request, &options).await
         }
     }
 }
@@ -177,11 +181,7 @@ fn name_ended(verb: &str, result: &SilenceResult) {
 }
 
 async fn call(server: &Server, request: &EndSilenceRequest) -> Result<SilenceResult, Status> {
-    let response = server.call(server.fleet().end_silence(request.clone())).await;
-    if is_from_older_server(&response) {
-        return Box::pin(compat::end(server, request)).await;
-    }
-    response
+    server.call(server.fleet().end_silence(request.clone())).await
 }
 
 async fn dry_run(server: &Server, request: &EndSilenceRequest) -> Result<SilenceResult, Failure> {
@@ -205,8 +205,6 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
         Err(remaining
             .into_iter()
             .fold(unknown_silence(server, &request.name).await, Failure::cause))
-    } else if status.message().contains("cannot be combined with IDs") {
-        Err(failure.hint("a name with --cluster needs a server of release 0.10.0 or later"))
     } else if status.message().contains("only for all its clusters") {
         Err(failure.hint("to end it for all of them, omit --cluster"))
     } else if status.code() == Code::InvalidArgument && request.clusters.is_empty() {

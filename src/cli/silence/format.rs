@@ -226,7 +226,7 @@ mod tests {
         let entries = vec![all, nightly, single];
         let summary = SummaryResponse {
             total: 7,
-            in_maintenance: 7,
+            silenced_clusters: Some(7),
             time: Some(NOW),
             ..SummaryResponse::default()
         };

@@ -1,6 +1,5 @@
 //! `muster silence …`.
 
-mod compat;
 mod create;
 mod end;
 mod format;
@@ -20,14 +19,12 @@ use muster_system::saturating_cast;
 use muster_views::cluster::Cluster;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
-use tonic::{Code, Status};
 
-pub(crate) use self::create::Create;
-pub(crate) use self::end::End;
+use self::create::Create;
+use self::end::{End, Target};
 use self::format::Silences;
 use self::update::Update;
 use crate::arguments::listing::ListOptions;
-use crate::arguments::name::Name;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::change::{Plan, check_found};
@@ -50,7 +47,6 @@ pub(crate) enum Silence {
     ///
     /// Problems are only notified if they remain after the end. An existing silence with the same name
     /// is replaced, and all others stay as they are.
-    #[command(alias = "start")]
     Create(Box<Create>),
     /// Change the given settings of a silence, and keep the others.
     ///
@@ -62,8 +58,7 @@ pub(crate) enum Silence {
     /// End or cancel a silence. For a recurring silence, only the current occurrence ends.
     End(End),
     /// End a silence, and delete its schedule.
-    #[command(mut_arg("delete", |flag| flag.hide(true)))]
-    Delete(End),
+    Delete(Target),
 }
 
 #[derive(Debug, Args)]
@@ -76,8 +71,8 @@ pub(crate) struct List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    #[command(flatten)]
-    name: Name,
+    /// Its name.
+    name: String,
     #[command(flatten)]
     remote: Remote,
 }
@@ -89,7 +84,7 @@ pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(),
         Silence::Create(command) => Box::pin(command.run(invocation)).await,
         Silence::Update(command) => Box::pin(command.run(invocation)).await,
         Silence::End(command) => Box::pin(command.run(invocation)).await,
-        Silence::Delete(command) => Box::pin(command.with_schedule().run(invocation)).await,
+        Silence::Delete(command) => Box::pin(End::with_schedule(command).run(invocation)).await,
     };
     change.map_err(|failure| failure.of_change_by("onCall"))
 }
@@ -119,7 +114,7 @@ fn covers_any(silence: &MaintenanceWindow, clusters: &[Cluster]) -> bool {
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let name = self.name.get();
+        let name = self.name.as_str();
         let silences = fetch_listing(&server, name).await?;
         if name.is_empty() || silences.entries.is_empty() {
             return Err(unknown_silence(&server, name).await);
@@ -133,15 +128,8 @@ impl Describe {
 /// The silences with this name, or all if it is empty.
 pub(crate) async fn fetch(server: &Server, name: &str) -> Result<ListSilencesResponse, Failure> {
     let request = ListSilencesRequest { name: name.to_owned() };
-    let mut response = server.call(server.fleet().list_silences(request)).await;
-    if is_from_older_server(&response) {
-        response = Box::pin(compat::list(server, name)).await;
-    }
+    let response = server.call(server.fleet().list_silences(request)).await;
     response.map_err(|status| fleet_failure(server, "cannot list the silences of", &status))
-}
-
-fn is_from_older_server<T>(response: &Result<T, Status>) -> bool {
-    response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented)
 }
 
 async fn fetch_listing(server: &Server, name: &str) -> Result<Silences, Failure> {

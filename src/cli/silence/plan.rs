@@ -6,7 +6,7 @@ use muster_views::silences::by_author;
 
 use super::create::Settings;
 use super::format::settings;
-use super::{check_registered, compat, is_from_older_server, scripts};
+use super::{check_registered, scripts};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::cluster::change::Plan;
@@ -77,16 +77,14 @@ pub(super) fn plan_of(result: &SilenceResult) -> Plan {
 /// What to ask if some cluster would be silenced for less time than before.
 fn loss_question(request: &SetSilenceRequest, preview: &SilenceResult) -> Option<String> {
     let mut effects = preview.effects.iter().flat_map(|it| &it.effects);
-    let loss = effects.find(|it| {
+    let loses_time = effects.any(|it| {
         matches!(it.kind(), EffectKind::MaintenanceEnds | EffectKind::MaintenanceShortens)
     });
-    let name = &request.name;
-    match loss {
-        Some(effect) if effect.name != *name => return Some(compat::displacement(&effect.name)),
-        None if !preview.removes_time => return None,
-        Some(_) | None => (),
+    if !loses_time && !preview.removes_time {
+        return None;
     }
 
+    let name = &request.name;
     let author = by_author(preview.previous.first().map_or("", |old| &old.author));
     Some(format!(
         "this removes silenced time from the silence {name:?}{author}. To keep both, create a silence with \
@@ -98,9 +96,6 @@ fn loss_question(request: &SetSilenceRequest, preview: &SilenceResult) -> Option
 async fn send(server: &Server, request: SetSilenceRequest) -> Result<SilenceResult, Failure> {
     let what =
         if request.update { "cannot change a silence at" } else { "cannot start a silence at" };
-    let mut response = server.call(server.fleet().set_silence(request.clone())).await;
-    if is_from_older_server(&response) {
-        response = Box::pin(compat::set(server, request)).await;
-    }
+    let response = server.call(server.fleet().set_silence(request)).await;
     response.map_err(|status| fleet_failure(server, what, &status))
 }

@@ -2,15 +2,12 @@
 
 use clap::Args;
 use muster_proto::v1::{FinalizeUpgradeRequest, GroupStatusRequest};
-use muster_state::level::Feature;
 use muster_views::upgrade::PendingUpgrade;
 
 use crate::arguments::confirm::require_yes;
 use crate::client::connect::Invocation;
 use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Failure};
-
-const NOT_UPGRADED: &str = "all voters must run the new release first";
 
 /// Turn on the features of the new release. You cannot roll the upgrade back afterwards.
 ///
@@ -33,33 +30,21 @@ impl Finalize {
         let group =
             server.call(server.replica().group(GroupStatusRequest {})).await.map_err(failed)?;
         let Some(upgrade) = PendingUpgrade::of(&group) else {
-            // A server of the previous release does not pass on which levels its peers support.
-            let mut statuses = group.replicas.iter().filter_map(|replica| replica.status.as_ref());
-            if statuses.all(|status| status.supported_feature_level == 0) {
-                return Err(Failure::new(NOT_UPGRADED)
-                    .cause("the responding replica runs an earlier release"));
-            }
             return output::data(
                 "nothing to finalize: the group already has the highest feature level that its \
                  release supports\n",
             );
         };
         if !upgrade.obstacles.is_empty() {
-            let failure = Failure::new(NOT_UPGRADED);
+            let failure = Failure::new("all voters must run the new release first");
             return Err(upgrade.obstacles.into_iter().fold(failure, Failure::cause));
         }
 
         let level = upgrade.target_level;
         if !self.yes {
-            let mut effect = format!(
+            let effect = format!(
                 "With feature level {level}, the previous release can no longer use the data"
             );
-            if upgrade.current_level < Feature::ExactIdentities.level() {
-                effect.push_str(
-                    ", and the users that muster directory describe lists without an account are \
-                     signed out",
-                );
-            }
             require_yes(&effect, "--yes")?;
         }
         server

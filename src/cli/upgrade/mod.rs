@@ -4,6 +4,7 @@
 mod finalize;
 mod presence;
 mod rolling;
+pub(crate) mod skipping;
 mod statefulset;
 pub(crate) mod update_check;
 

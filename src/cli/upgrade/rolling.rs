@@ -11,7 +11,7 @@ use muster_views::upgrade::PendingUpgrade;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use super::{not_healthy, obstacles};
+use super::{not_healthy, obstacles, skipping};
 use crate::client::connect::Invocation;
 use crate::client::group_wait::wait_for_group;
 use crate::client::remote::Connection;
@@ -42,6 +42,7 @@ impl Run {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut done = BTreeSet::new();
         let mut group = self.wait_healthy(invocation, Duration::ZERO).await?;
+        skipping::check_group(&group)?;
         while let Some(replica) = next_replica(&group, &done).cloned() {
             let name = escape(&replica.name);
             output::data(&format!("restarting {name}\n"))?;

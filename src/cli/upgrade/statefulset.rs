@@ -10,11 +10,10 @@ use muster_text::escape::escape;
 use muster_text::go_duration;
 use muster_views::group_health::Redundancy;
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::presence::{self, Presence};
 use super::update_check::{UpdateCheck, Verdict};
-use super::{not_healthy, obstacles};
+use super::{not_healthy, obstacles, skipping};
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
@@ -41,8 +40,6 @@ const COST_OF_SKIPPING: &str = "helm upgrade --no-hooks skips this check, and so
     has an outage until that pod is ready again";
 const REVERT_AT_ONCE: &str = "if the rollout stops at a pod, revert it at once: from Kubernetes 1.37, \
     every other pod that is unready for a moment gets the new values too, unless upgrade.guard is set\n";
-const NO_LEASE: &str =
-    "the group has no restart lease before feature level 9: update one release at a time\n";
 /// The hook cannot know whether it runs for an upgrade or for a rollback.
 const PENDING_ROLLBACK: &str = "if this was a rollback, also by --atomic, Helm now refuses upgrades \
     (pending-rollback): run helm rollback RELEASE REVISION --no-hooks with the revision that the \
@@ -101,6 +98,7 @@ impl Prepare {
         output::data(&format!("checking the group of {}\n", escape(&self.statefulset)))?;
         let Some(group) = self.find_group(invocation).await? else { return Ok(()) };
         check_feature_level(&group)?;
+        skipping::check_group(&group)?;
         let mut check = UpdateCheck::new(&self.statefulset, self.pod_revision.clone());
         self.check_scale_down(&check, &group)?;
 
@@ -225,11 +223,6 @@ impl Prepare {
                 output::data("took the restart lease\n")?;
             }
             Ok(response) => return Ok(Some(response.obstacle)),
-            Err(status)
-                if [Code::Unimplemented, Code::FailedPrecondition].contains(&status.code()) =>
-            {
-                output::data(NO_LEASE)?;
-            }
             Err(status) => {
                 return Ok(Some(
                     request_failure(server, "cannot take the restart lease at", &status).summary(),

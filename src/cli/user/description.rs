@@ -1,4 +1,4 @@
-//! All that Muster knows about one principal, for `user describe` and `fleet access PRINCIPAL`.
+//! All that Muster knows about one principal, for `user describe` and `access describe PRINCIPAL`.
 
 use muster_proto::v1::{DescribeUserResponse, GetAccessResponse, ListAccessRequest};
 

@@ -48,6 +48,7 @@ pub(crate) async fn warn_of_remaining_tokens(server: &Server, connector: &str) {
     let users = match addresses_at(server, connector).await {
         Ok(addresses) if addresses.is_empty() => return,
         Ok(addresses) => users_text(&addresses),
+        // Auth is off, or the server is Pachyderm's.
         Err(status) if status.code() == Code::Unimplemented => return,
         Err(_) => "its users".to_owned(),
     };

@@ -19,7 +19,7 @@ use tonic::Code;
 
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::UserArgument;
+use crate::arguments::user::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::Remote;

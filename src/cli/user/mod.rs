@@ -22,7 +22,7 @@ use self::locks::{LockCommand, LockJson, lock_json};
 use self::sessions::Session;
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::UserArgument;
+use crate::arguments::user::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::fleet_failure;

@@ -6,7 +6,7 @@ use muster_views::users::AFTER_TOTP_RESET;
 use serde::Serialize;
 use tonic::Code;
 
-use crate::arguments::name::UserArgument;
+use crate::arguments::user::UserArgument;
 use crate::client::connect::Invocation;
 use crate::client::remote::{Remote, request_failure};
 use crate::output::{self, Failure};

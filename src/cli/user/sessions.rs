@@ -33,9 +33,6 @@ pub(crate) struct List {
     /// Only the sessions of this user.
     #[arg(long, value_name = "EMAIL", value_parser = principal)]
     user: Option<String>,
-    /// Has no effect: sessions exist only at the enterprise server.
-    #[arg(long)]
-    enterprise: bool,
     #[command(flatten)]
     remote: ListOptions,
 }
@@ -49,9 +46,6 @@ pub(crate) struct Revoke {
     /// Revoke all sessions of this user (case-insensitive), and the tokens of `muster auth login`.
     #[arg(long, value_name = "EMAIL", value_parser = principal)]
     user: Option<String>,
-    /// Has no effect: sessions exist only at the enterprise server.
-    #[arg(long)]
-    enterprise: bool,
     #[command(flatten)]
     remote: Remote,
 }

@@ -6,7 +6,6 @@ use muster_base::secrets::entropy;
 use muster_identity::connectors::{Connector, ConnectorError, ConnectorIdentity};
 use muster_log::{AcceptAssertion, AssertionRecord, Rejection, RejectionKind};
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use muster_state::{LogTime, rejection};
 
@@ -71,9 +70,6 @@ impl Provider {
     ) -> Result<String, LoginError> {
         let RelayState { connector_id, login_id: state } = relay_state;
         let connector = self.open(view, connector_id).ok_or(LoginError::ConnectorUnknown)?;
-        if !view.has_sign_in_records() {
-            return Err(LoginError::UpgradeUnfinished);
-        }
 
         let callback = view.issuer.endpoint_url("/callback");
         let verified = connector.verify_assertion(&callback, state, response).await?;
@@ -82,10 +78,8 @@ impl Provider {
         let ticket = entropy::url_secret();
         let micros =
             |seconds: Option<u64>| LogTime::from_seconds(seconds.unwrap_or_default()).as_micros();
-        let mut person =
-            person_record(view, verified.identity.clone(), view.now, self.data_key()?)?;
-        person.asserted_us =
-            micros(view.state.has(Feature::Accounts).then_some(verified.issued_at));
+        let mut person = person_record(verified.identity.clone(), view.now, self.data_key()?)?;
+        person.asserted_us = micros(Some(verified.issued_at));
         let assertion = AssertionRecord {
             id: id.clone(),
             ticket_digest: ticket_digest(state, &ticket).into(),

@@ -11,7 +11,6 @@ use muster_identity::connectors::job::{IdentifiedJob, JobRefusal};
 use muster_identity::token_exchange::{ID_TOKEN_TYPE, JWT_TYPE};
 use muster_log::{Grant, IssueCode, RedeemCode, RejectionKind};
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -58,7 +57,7 @@ impl Provider {
     ) -> Result<ExchangedToken, ExchangeError> {
         let view = self.current(request.deadline).await.map_err(TokenError::from)?;
         let view = view.ok_or(TokenError::Unavailable)?;
-        check_request(&view, &request)?;
+        check_request(&request)?;
 
         // Ignoring it would return a token for Muster itself.
         if !request.form.get("resource").is_empty() && request.form.get("audience").is_empty() {
@@ -99,8 +98,7 @@ impl Provider {
             Err(refusal) => return Err(ExchangeError::Refused(refusal)),
         };
 
-        let person =
-            person_record(view, identity, view.now, key).map_err(|_| TokenError::Unavailable)?;
+        let person = person_record(identity, view.now, key).map_err(|_| TokenError::Unavailable)?;
         let grant = Grant {
             client_id: client_for(view, request.form.get("audience"))?,
             connector_id: id.to_owned(),
@@ -131,7 +129,7 @@ impl Provider {
             code_digest: code_digest.into(),
             grant: Some(grant),
             redirect_uri: NO_REDIRECT.to_owned(),
-            job_run: if view.state.has(Feature::LoginDetails) { run } else { String::new() },
+            job_run: run,
             ..IssueCode::default()
         };
 
@@ -147,11 +145,8 @@ impl Provider {
     }
 }
 
-fn check_request(view: &ProviderView, request: &TokenRequest<'_>) -> Result<(), TokenError> {
+fn check_request(request: &TokenRequest<'_>) -> Result<(), TokenError> {
     let form = request.form;
-    if !view.state.has(Feature::ExpiringAccess) {
-        return Err(TokenError::UnsupportedGrantType);
-    }
     if form.has_duplicate(&UNIQUE_PARAMETERS) {
         return Err(TokenError::InvalidRequest("a parameter occurs more than once"));
     }

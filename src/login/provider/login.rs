@@ -9,7 +9,6 @@ use muster_log::{BrowserSession, Grant, IssueCode, Person};
 use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
@@ -91,10 +90,6 @@ pub enum LoginError {
     /// The data key is missing or wrong.
     #[error("the data key is missing or wrong: give every replica the same --data-key-file")]
     NoDataKey,
-    #[error(
-        "this sign-in needs a higher feature level: upgrade all replicas, and finalize the upgrade"
-    )]
-    UpgradeUnfinished,
     #[error("the form for the one-time code is of another login, or the connector has changed")]
     TicketInvalid,
     #[error("the identity provider has not verified the e-mail address")]
@@ -196,9 +191,6 @@ impl Provider {
         if sealed.len() > TRANSACTION_BYTES_MAX {
             return Err(LoginError::TooLong);
         }
-        if connector.uses_assertions() && !view.has_sign_in_records() {
-            return Err(LoginError::UpgradeUnfinished);
-        }
 
         let request = if connector.password_prompt().is_some() {
             None
@@ -237,7 +229,7 @@ impl Provider {
         let connector = self.connector(view, &login.transaction)?;
         let mut requirements = requirements_of_request(&login.transaction.request);
         // A session is checked at each use, as a refresh token is.
-        requirements.offline_access |= self.has_sessions(view);
+        requirements.offline_access |= self.has_sessions();
 
         let checked = connector.check_password(name, password, requirements).await;
         let Some(identity) = view.check_denial(&login.transaction.request, checked)? else {
@@ -338,13 +330,13 @@ impl Provider {
         }
         if let Err(ConnectorError::SecondFactorMissing { user_id, email, reason }) = &result {
             let account = AccountRef { connector: &login.connector, user_id };
-            self.record_refusal_because(view, account, email, reason, &browser.origin).await;
+            self.record_refusal_because(account, email, reason, &browser.origin).await;
         }
         let identity = result?;
         let result = connector.restrict(identity.clone());
         if let Err(ConnectorError::Denied(_)) = &result {
             let account = AccountRef { connector: &login.connector, user_id: &identity.user_id };
-            self.record_refusal(view, account, &identity.email, &browser.origin).await;
+            self.record_refusal(account, &identity.email, &browser.origin).await;
         }
         result
     }
@@ -377,7 +369,7 @@ impl Provider {
         // claims count as being from the start of the login.
         let is_direct = self.connector(view, login)?.password_prompt().is_some();
         let asked = if is_direct { view.now } else { LogTime::from_micros(login.started_us()) };
-        Ok(grant_of(view, login, identity, asked, key)?)
+        Ok(grant_of(login, identity, asked, key)?)
     }
 
     /// Issues the code for a user who has authenticated, and starts or renews the session. Idempotent.
@@ -410,13 +402,8 @@ impl Provider {
         if view.lacks_verified_address(&grant) {
             if let Some(person) = &grant.person {
                 // The account may have sessions from when the address was verified.
-                self.record_refusal(
-                    view,
-                    AccountRef::of_grant(&grant),
-                    &person.email,
-                    &browser.origin,
-                )
-                .await;
+                self.record_refusal(AccountRef::of_grant(&grant), &person.email, &browser.origin)
+                    .await;
             }
             return Err(LoginError::EmailUnverified);
         }
@@ -488,7 +475,6 @@ pub(super) fn requirements_of_scopes(scopes: &Scopes) -> LoginRequirements {
 
 /// The grant of a login, without a session.
 pub(super) fn grant_of(
-    view: &ProviderView,
     login: &Transaction,
     identity: ConnectorIdentity,
     claimed: LogTime,
@@ -500,7 +486,7 @@ pub(super) fn grant_of(
         scopes: Scopes::parse(&login.request.scope).into_texts(),
         nonce: login.request.nonce.clone(),
         signed_in_us: identity.authenticated_at.unwrap_or_default().saturating_mul(1_000_000),
-        person: Some(person_record(view, identity, claimed, key)?),
+        person: Some(person_record(identity, claimed, key)?),
         session_id: String::new(),
         has_one_time_code: false,
     })
@@ -508,7 +494,6 @@ pub(super) fn grant_of(
 
 /// The identity as it is stored. Its claims are not older than `claimed`.
 pub(super) fn person_record(
-    view: &ProviderView,
     identity: ConnectorIdentity,
     claimed: LogTime,
     key: &DataKey,
@@ -517,9 +502,6 @@ pub(super) fn person_record(
         .connector_data
         .map(|connector_data| key.encrypt(CONNECTOR_DATA_PURPOSE, &connector_data))
         .transpose()?;
-    // Replicas of older releases would drop the field, and the states would diverge.
-    let password_changed_us =
-        if view.state.has(Feature::RevokedGrants) { identity.password_changed_us } else { 0 };
     Ok(Person {
         user_id: identity.user_id,
         username: identity.username,
@@ -528,18 +510,11 @@ pub(super) fn person_record(
         email_verified: identity.email_verified,
         groups: identity.groups,
         memory_sealed: connector_data.unwrap_or_default().into(),
-        password_changed_us,
-        claimed_us: if view.state.has(Feature::Accounts) { claimed.as_micros() } else { 0 },
+        password_changed_us: identity.password_changed_us,
+        claimed_us: claimed.as_micros(),
         asserted_us: 0,
-        directory_server: identity
-            .directory_server
-            .filter(|_| view.state.has(Feature::ExactIdentities))
-            .unwrap_or_default(),
-        other_names: if view.state.has(Feature::People) {
-            identity.other_names
-        } else {
-            Vec::new()
-        },
+        directory_server: identity.directory_server.unwrap_or_default(),
+        other_names: identity.other_names,
     })
 }
 

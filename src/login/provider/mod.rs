@@ -47,7 +47,6 @@ use muster_log::Internal;
 use muster_replica::{Call, CallError, CallOrigin, RETRY_DELAY};
 use muster_state::command::ReplicatedCommand;
 use muster_state::identity::keys::KeyUse;
-use muster_state::level::Feature;
 use muster_state::owner;
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
@@ -97,11 +96,6 @@ impl fmt::Debug for Provider {
 impl ProviderView {
     pub fn issuer(&self) -> &Issuer {
         &self.issuer
-    }
-
-    /// Whether all replicas support sessions, SAML and devices.
-    fn has_sign_in_records(&self) -> bool {
-        self.state.has(Feature::SignInRecords)
     }
 
     /// Whether pages of this origin may call the endpoints. Only the origins of public clients may.

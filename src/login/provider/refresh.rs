@@ -8,7 +8,6 @@ use muster_replica::{ATTEMPT_TIMEOUT, CallError, CallOrigin, RETRY_DELAY};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::keys::KeyUse;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::scopes::Scopes;
@@ -41,8 +40,7 @@ impl Provider {
         let attempt = entropy::bytes::<ATTEMPT_BYTES>().to_vec().into();
         let lease =
             LeaseRefresh { grant_id: grant_id.clone(), generation, attempt, release: false };
-        let needs_lease =
-            view.state.has(Feature::Accounts) && view.state.accounts().refresh_asks_provider(grant);
+        let needs_lease = view.state.accounts().refresh_asks_provider(grant);
         // For a used token, the state returns the result of its first use or revokes the grant.
         let is_used = generation < family.generation
             || (needs_lease && !self.take_lease(&lease, request).await?);
@@ -124,8 +122,7 @@ impl Provider {
                     connectors,
                     key,
                 );
-                login::person_record(view, refreshed, claimed, key)
-                    .map_err(|_| TokenError::Unavailable)
+                login::person_record(refreshed, claimed, key).map_err(|_| TokenError::Unavailable)
             }
             Ok(None)
             | Err(
@@ -140,7 +137,7 @@ impl Provider {
                     && !connector.uses_assertions()
                     && !view.state.accounts().is_refused(account)
                 {
-                    self.record_refusal(view, account, &email, origin).await;
+                    self.record_refusal(account, &email, origin).await;
                 }
                 Err(TokenError::InvalidGrant("the identity provider no longer accepts this user"))
             }

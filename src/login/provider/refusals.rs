@@ -6,7 +6,6 @@ use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{BrowserContext, Provider, ProviderView};
@@ -28,27 +27,22 @@ impl Provider {
     /// Ends single sign-on for an account. The request is refused anyway, so a failure is only logged.
     pub(super) async fn record_refusal(
         &self,
-        view: &ProviderView,
         account: AccountRef<'_>,
         email: &str,
         origin: &CallOrigin,
     ) {
-        self.record_refusal_because(view, account, email, "", origin).await;
+        self.record_refusal_because(account, email, "", origin).await;
     }
 
     /// As `record_refusal`. The audit log and `user describe` show the reason.
     pub(super) async fn record_refusal_because(
         &self,
-        view: &ProviderView,
         account: AccountRef<'_>,
         email: &str,
         reason: &str,
         origin: &CallOrigin,
     ) {
-        if !view.state.has(Feature::Accounts) {
-            return;
-        }
-        let reason = if view.state.has(Feature::LoginDetails) { reason } else { "" }.to_owned();
+        let reason = reason.to_owned();
         let command =
             RecordRefusal { account: Some(account.to_id()), email: email.to_owned(), reason };
         if let Err(error) = self.execute(command, origin, Instant::now() + ATTEMPT_TIMEOUT).await {
@@ -67,17 +61,14 @@ impl Provider {
         let account = AccountRef::new(connector, person);
         let locks = view.state.management().locks();
         let is_address_locked = locks.is_locked(&principal_of(person));
-        let is_news = if locks.is_account_locked(account) {
-            !is_address_locked && view.state.has(Feature::People)
-        } else {
-            is_address_locked
-        };
+        let is_news =
+            if locks.is_account_locked(account) { !is_address_locked } else { is_address_locked };
 
         if let Some(person) = person
             && person.email_verified
             && is_news
         {
-            self.record_refusal(view, account, &person.email, origin).await;
+            self.record_refusal(account, &person.email, origin).await;
         }
 
         // The lock of a directory may just have yielded the address. Agents then revoke its tokens a
@@ -102,13 +93,8 @@ impl Provider {
         if let Some(session) = session
             && let Some(person) = &session.person
         {
-            self.record_refusal(
-                view,
-                AccountRef::of_session(session),
-                &person.email,
-                &browser.origin,
-            )
-            .await;
+            self.record_refusal(AccountRef::of_session(session), &person.email, &browser.origin)
+                .await;
         }
     }
 }

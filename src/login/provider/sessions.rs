@@ -12,7 +12,6 @@ use muster_log::{BrowserSession, Grant, RejectionKind};
 use muster_replica::CallError;
 use muster_state::LogTime;
 use muster_state::identity::grants::{grant_id_of, principal_of};
-use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 
 use super::authorization_request::AuthorizationRequest;
@@ -88,8 +87,8 @@ impl ProviderView {
 }
 
 impl Provider {
-    pub(super) fn has_sessions(&self, view: &ProviderView) -> bool {
-        view.has_sign_in_records() && !self.0.server.config.sso_lifetime.is_zero()
+    pub(super) fn has_sessions(&self) -> bool {
+        !self.0.server.config.sso_lifetime.is_zero()
     }
 
     /// The cookie and the session of a user who has come from the connector. None without single
@@ -103,7 +102,7 @@ impl Provider {
         end: Option<LogTime>,
         browser: &BrowserContext,
     ) -> Result<Option<(String, BrowserSession)>, LoginError> {
-        if !self.has_sessions(view) {
+        if !self.has_sessions() {
             return Ok(None);
         }
 
@@ -163,9 +162,6 @@ impl Provider {
         browser: &BrowserContext,
     ) -> Result<Vec<String>, LoginError> {
         let mut ids = Vec::new();
-        if !view.state.has(Feature::Accounts) {
-            return Ok(ids);
-        }
         if let Some(last) = view.session_to_end(&browser.session) {
             ids.extend(last.earlier_ids.iter().chain([&last.id]).cloned());
         }
@@ -190,7 +186,7 @@ impl Provider {
         browser: &BrowserContext,
     ) -> Result<Option<BrowserRequest>, LoginError> {
         let Some(session) = view.session(&browser.session) else { return Ok(None) };
-        let can_resume = self.has_sessions(view)
+        let can_resume = self.has_sessions()
             && session.connector_id == connector
             && view.is_accepted(session, request, hint);
         if !can_resume {
@@ -205,7 +201,7 @@ impl Provider {
             return Ok(None);
         };
 
-        let grant = grant_of(view, &login, identity, claimed, self.data_key()?)?;
+        let grant = grant_of(&login, identity, claimed, self.data_key()?)?;
         let grant = Grant {
             session_id: session.id.clone(),
             has_one_time_code: session.has_one_time_code,

@@ -19,7 +19,6 @@ use muster_replica::{Call, CallError};
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::{grant_id_of, user_of};
-use muster_state::level::Feature;
 use muster_state::people::cluster_clients::PACHD_CALLBACK;
 use muster_state::secret::token_digest;
 use muster_state::{LogTime, rejection};
@@ -189,9 +188,6 @@ impl Provider {
     /// that account has a new address. Muster would otherwise learn that only at its next login.
     async fn find_move_of_owner(&self, checked: &PasswordChecked<'_>) -> Option<EntryChange> {
         let PasswordChecked { view, login, grant } = checked;
-        if !view.state.has(Feature::MovingEnrollments) {
-            return None;
-        }
         let owner = checked.enrollment()?.accounts.first()?;
         let owner = view.state.identity().sign_ins().accounts.get(owner, view.now)?;
         let key = AccountRef::of_row(owner);
@@ -304,11 +300,7 @@ impl Provider {
 
     /// The local state could lack an enrollment or a reset.
     async fn view_for_codes(&self, browser: &BrowserContext) -> Result<ProviderView, LoginError> {
-        let view = self.current(browser.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
-        if !view.state.has(Feature::OneTimeCodes) {
-            return Err(LoginError::UpgradeUnfinished);
-        }
-        Ok(view)
+        self.current(browser.deadline).await?.ok_or(LoginError::ConnectorUnknown)
     }
 
     /// Whether the grant is from before its connector required a code.

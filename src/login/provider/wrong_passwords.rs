@@ -40,16 +40,11 @@ impl Provider {
     /// Counts a wrong password, which is forgotten after `interval`.
     pub async fn count_wrong_password(
         &self,
-        view: &ProviderView,
         connector: &str,
         name: &str,
         interval: Duration,
         browser: &BrowserContext,
     ) {
-        if !view.has_sign_in_records() {
-            return;
-        }
-
         let key = self.0.server.data_key();
         let Some(id) = key.and_then(|key| count_id(connector, name, key)) else { return };
         let interval_us = saturating_cast::<u64>(interval.as_micros());

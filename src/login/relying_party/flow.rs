@@ -16,7 +16,6 @@ use muster_state::State;
 use muster_state::auth::logins::{LoginProgress, OidcLogin};
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
-use muster_state::level::Feature;
 use muster_state::secret::{Digest, nonce_digest, token_digest};
 use tokio::time::Instant;
 use url::Url;
@@ -129,8 +128,7 @@ impl LoginFlow {
             nonce_digest: nonce_digest(&nonce).to_vec().into(),
             pkce_verifier_sealed: pkce_verifier_sealed.into(),
             ttl_seconds: self.0.config.login_lifetime.as_secs(),
-            // Replicas of older releases would drop the field, and the states would diverge.
-            address: if current.has(Feature::ReplacedLogins) { address } else { String::new() },
+            address,
             ..StartLogin::default()
         };
         let call = Call::internal(Internal::AuthServer, deadline);
@@ -315,9 +313,6 @@ pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
     let groups =
         user.groups.iter().filter(|name| newest.is_none_or(|newest| newest.contains(name)));
     let groups = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();
-    if !state.has(Feature::Accounts) {
-        return GroupsClaim { groups, ..GroupsClaim::default() };
-    }
     // The session ID of another provider may be longer, and names no session here.
     let session_id = user.session_id.chars().take(SESSION_ID_CHARS_MAX).collect();
     GroupsClaim { groups, claimed_us: user.claimed_us, session_id }

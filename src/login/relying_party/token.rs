@@ -9,7 +9,6 @@ use muster_log::{Internal, IssueUserToken, RejectionKind};
 use muster_replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, NotDone, RETRY_DELAY};
 use muster_state::auth::logins::LoginProgress;
 use muster_state::auth::user_name::UserName;
-use muster_state::level::Feature;
 use muster_state::rejection;
 use muster_state::secret::{Digest, token_digest};
 use tokio::time::Instant;
@@ -82,7 +81,7 @@ impl LoginFlow {
             subject: UserName::of_address(&user.email).into_principal(),
             ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
             groups: Some(groups_claim(&state, &user)),
-            id_token_issued_us: if state.has(Feature::RevokedGrants) { issued_us } else { 0 },
+            id_token_issued_us: issued_us,
             ..IssueUserToken::default()
         };
 

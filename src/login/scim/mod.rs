@@ -16,7 +16,6 @@ use muster_identity::scim::{ScimError, discovery, parse_body, parse_id};
 use muster_log::RejectionKind;
 use muster_replica::CallError;
 use muster_state::State;
-use muster_state::level::Feature;
 use serde_json::Value;
 use tokio::time::Instant;
 use tonic::Status;
@@ -92,12 +91,6 @@ impl ScimSession {
             return Ok(None);
         }
 
-        if !session.state.has(Feature::Directories) {
-            return Err(ScimError::new(
-                503,
-                "SCIM is not available until all replicas run this release",
-            ));
-        }
         if server.config.drill {
             return Err(ScimError::new(503, "this server is a restored copy for a recovery drill"));
         }

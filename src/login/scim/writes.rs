@@ -10,7 +10,6 @@ use muster_identity::scim::schema::Schema;
 use muster_identity::scim::{Draft, ScimError, parse_body};
 use muster_log::{ChangeScimResource, Internal, RejectionKind, ScimKind, ScimResource};
 use muster_replica::{Call, CallError};
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{ScimResponse, ScimSession, current_state, failure};
@@ -144,9 +143,7 @@ impl ScimSession {
     /// Anybody can send a wrong token, so only the first refusal after an accepted request is stored.
     pub(super) async fn note_refusal(&self) {
         let status = self.state.directory_view().directory_status(&self.id);
-        if !self.state.has(Feature::DirectoryCoverage)
-            || status.scim_refused_us > status.scim_request_us
-        {
+        if status.scim_refused_us > status.scim_request_us {
             return;
         }
         let command = ChangeScimResource { is_refused: true, ..ChangeScimResource::default() };
@@ -163,7 +160,7 @@ impl ScimSession {
             .scim_table(&self.id)
             .get(ScimKind::Group, command.id)
             .cloned();
-        if command.kind() == ScimKind::Group && self.state.has(Feature::DirectoryCoverage) {
+        if command.kind() == ScimKind::Group {
             let sent = ScimResource { content: command.content.clone(), ..ScimResource::default() };
             let versions = stored.iter().chain([&sent]);
             command.login_names = versions.flat_map(|group| names.login_names_of(group)).collect();

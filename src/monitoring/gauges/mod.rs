@@ -12,6 +12,7 @@ mod version_counts;
 
 use metrics::{counter, gauge};
 use muster_base::runtime::telemetry::to_f64;
+use muster_log::IncidentKind;
 use muster_state::State;
 use muster_state::fleet::health::status::Status;
 use muster_state::fleet::health::transitions::Transitions;
@@ -61,14 +62,18 @@ impl FleetGauges {
 
     fn update_disruptions(&self, state: &State) {
         let regions = state.fleet().counts().groups().map(|(region, ..)| (region, [0]));
-        let disrupted = state.disrupted_regions().map(|region| (region, [1]));
+        let disrupted = state
+            .incidents()
+            .open_of(IncidentKind::RegionDisrupted)
+            .map(|it| (it.subject.as_str(), [1]));
         let regions = regions.chain(disrupted);
         let regions = regions.map(|(region, number)| (region.to_owned(), number));
         for (region, [disrupted]) in self.regions.sum_regions(regions) {
             let disrupted = f64::from(u8::from(disrupted > 0));
             gauge!("muster_region_disrupted", "region" => region).set(disrupted);
         }
-        let disrupted = f64::from(u8::from(state.is_fleet_disrupted()));
+        let disruption = state.incidents().find_open_of_group(IncidentKind::FleetDisrupted);
+        let disrupted = f64::from(u8::from(disruption.is_some()));
         gauge!("muster_fleet_disrupted").set(disrupted);
     }
 

@@ -1,5 +1,4 @@
-//! Turns a request about a silence into changes of the stored ones. The server does that, and so
-//! does the command line for a server of an earlier release.
+//! Turns a request about a silence into changes of the stored ones.
 
 mod end;
 mod set;

@@ -22,7 +22,7 @@ pub(super) struct ExpiringCertificate {
     name: String,
     #[prost(enumeration = "Severity", tag = "2")]
     severity: i32,
-    /// In seconds since the Unix epoch. Older releases do not send it.
+    /// In seconds since the Unix epoch.
     #[prost(int64, optional, tag = "3")]
     expires_at: Option<i64>,
     #[prost(bool, tag = "4")]

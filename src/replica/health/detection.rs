@@ -122,11 +122,6 @@ pub(super) fn contact_problems(
     reachability: Option<&Reachability>,
 ) -> Vec<HealthProblem> {
     let mut problems = Vec::new();
-    if status.superseded {
-        let text = "superseded: a copy of the data directory was started later, so peers reject this \
-             process; stop the copy and restart this replica";
-        problems.push(HealthProblem::new(Kind::Superseded, text));
-    }
 
     let leads = status.leader == Some(status.me);
     let is_left_behind = reachability.is_some_and(Reachability::may_serve_without_this_replica);

@@ -96,14 +96,6 @@ kinds! {
         remedy: WAIT,
         concern: Replica, command: "muster replica describe", runbook: "starting",
     }
-    /// Peers that run a release before 0.6.0 have accepted a copy of its data directory instead of this
-    /// replica.
-    Superseded = "superseded" {
-        scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
-        title: "A copy has taken the place of REPLICA",
-        remedy: "Stop the copy, and restart the replica.",
-        concern: Replica, command: "muster replica describe", runbook: "Restored volumes",
-    }
     /// The API has been blocked for 5 seconds, so requests fail.
     ApiBlocked = "api_blocked" {
         scope: Replica, alarm: Outage, readiness: Unready, impairment: FAILS_SOME_REQUESTS,

@@ -50,11 +50,6 @@ impl ContactReport {
         let listed = lists.into_iter().find(|(peers, _)| peers.contains(&id));
         listed.map_or(Some(Contact::BothWays), |(_, contact)| contact)
     }
-
-    /// The peers with any fault, which is all that release 0.10.0 reads.
-    pub(super) fn unresponsive_peers(&self) -> Vec<u64> {
-        [&self.silent[..], &self.only_inbound, &self.only_small].concat()
-    }
 }
 
 /// One end of a link.

@@ -45,11 +45,7 @@ pub struct MemberHealth {
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
     pub(super) api_port: u16,
-    /// `None` for a release before 0.11.0.
     pub(super) contacts: Option<ContactReport>,
-    /// What release 0.10.0 reports instead: the members that do not respond to it.
-    pub(super) unresponsive_peers: Vec<ReplicaId>,
-    /// `None` for a release that reports none.
     pub(super) observations: Option<Observations>,
 }
 
@@ -83,8 +79,6 @@ struct HealthUpdate {
     api_port: u32,
     #[prost(message, optional, tag = "5")]
     observations: Option<Observations>,
-    #[prost(fixed64, repeated, tag = "6")]
-    unresponsive_peers: Vec<u64>,
     #[prost(message, optional, tag = "7")]
     contacts: Option<ContactReport>,
 }
@@ -141,11 +135,6 @@ impl MemberHealth {
             digest: self.digest.clone(),
             api_port: self.api_port.into(),
             observations: self.observations.clone(),
-            unresponsive_peers: self
-                .contacts
-                .as_ref()
-                .map(ContactReport::unresponsive_peers)
-                .unwrap_or_default(),
             contacts: self.contacts.clone(),
         };
         health_update.encode_to_vec().into()
@@ -159,8 +148,6 @@ impl MemberHealth {
         self.digest = health_update.digest;
         self.observations = health_update.observations;
         self.contacts = health_update.contacts;
-        self.unresponsive_peers =
-            health_update.unresponsive_peers.into_iter().map(ReplicaId).collect();
         self.api_port = health_update.api_port.try_into().unwrap_or_default();
         for ReportedProblem { label, object, text } in health_update.problems {
             if let Some(kind) = ProblemKind::with_label(&label) {
@@ -171,10 +158,7 @@ impl MemberHealth {
 
     /// `None` if it has not judged the peer.
     pub(super) fn contact_with(&self, peer: ReplicaId) -> Option<Contact> {
-        match &self.contacts {
-            Some(contacts) => contacts.contact_with(peer),
-            None => self.unresponsive_peers.contains(&peer).then_some(Contact::Silent),
-        }
+        self.contacts.as_ref()?.contact_with(peer)
     }
 
     pub(super) fn link_end(&self) -> LinkEnd<'_> {
@@ -203,7 +187,7 @@ impl MemberHealth {
         self.problems.iter().any(|problem| problem.kind == kind)
     }
 
-    /// Whether it can take over clients. An older release, which reports nothing, counts as healthy.
+    /// Whether it can take over clients. A member that has not reported yet counts as healthy.
     pub(super) fn serves(&self) -> bool {
         let is_disabling = |problem: &HealthProblem| {
             matches!(

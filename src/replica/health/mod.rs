@@ -45,7 +45,6 @@ use muster_cluster::group::{Group, GroupStatus};
 use muster_cluster::links::Contact;
 use muster_cluster::types::{ReplicaId, Timestamp};
 use muster_log::IncidentKind;
-use muster_state::level::Feature;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -360,11 +359,8 @@ impl Replica {
     }
 
     fn publish_health(&self, own: MemberHealth) {
-        // An older release would take a health update for a sign that Raft works.
-        if self.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
-            self.group.publish_health_update(own.health_update());
-            *self.flags.health.published.lock() = Some(own);
-        }
+        self.group.publish_health_update(own.health_update());
+        *self.flags.health.published.lock() = Some(own);
     }
 
     pub fn absence_of(&self, peer: ReplicaId, delays: Delays) -> Absence {

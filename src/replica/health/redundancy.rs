@@ -11,13 +11,8 @@ use muster_hooks::mutant;
 use super::ProblemKind;
 
 /// A voter with one of these acknowledges no entries, or will not much longer.
-const DISQUALIFYING: [ProblemKind; 5] = [
-    ProblemKind::Draining,
-    ProblemKind::StateDiffers,
-    ProblemKind::Superseded,
-    ProblemKind::Unheard,
-    ProblemKind::LogStuck,
-];
+const DISQUALIFYING: [ProblemKind; 4] =
+    [ProblemKind::Draining, ProblemKind::StateDiffers, ProblemKind::Unheard, ProblemKind::LogStuck];
 
 /// What is known about one voter.
 #[derive(Clone, Debug, Default)]

@@ -6,12 +6,10 @@ use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_config::{Config, ConnectorFault, InvalidConnector, PachydermEnvironment};
 use muster_identity::connectors::ConnectorOptions;
-use muster_identity::validation::check_connector;
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::auth::bindings;
-use muster_state::level::Feature;
 use muster_text::shorten;
 
 use super::identity::{IdentityPlan, SetupContext, mistyped_key};
@@ -139,7 +137,6 @@ impl Planner<'_> {
         let mut errors = invalid_variables(self.wanted, self.trust_roots, &context);
         for connector in self.wanted.identity.connectors.iter().flatten().flatten() {
             errors.extend(mistyped_key(connector, self.state.identity(), &context));
-            errors.extend(self.premature_totp(connector, &context));
         }
         if let Some(configured) = &self.wanted.cluster_roles {
             errors.extend(invalid_bindings(&changed_bindings(self.state, configured)));
@@ -155,25 +152,6 @@ impl Planner<'_> {
             .filter(|it| matches!(it.fault, ConnectorFault::MisplacedRestriction(_)))
             .filter(|it| self.state.identity().connectors().get(&it.id).is_some())
             .count()
-    }
-
-    /// An older replica would ask for no code. A new group has no such replica, although it stores its first
-    /// connectors before it has reached its feature level.
-    fn premature_totp(
-        &self,
-        wanted: &IdpConnector,
-        context: &SetupContext<'_>,
-    ) -> Option<SetupError> {
-        let connectors = self.state.identity().connectors();
-        if self.state.has(Feature::OneTimeCodes) || connectors.is_empty() {
-            return None;
-        }
-
-        let new = check_connector(wanted.clone(), context.options, context.key).ok()?.connector;
-        let stored = connectors.get(&wanted.id).and_then(|it| self.server.open_connector(it));
-        let is_added = new.requires_totp() && !stored.is_some_and(|it| it.requires_totp());
-        let reason = "requireTOTP needs feature level 9: finalize the upgrade first";
-        is_added.then(|| SetupError::invalid_entry("connector", &wanted.id, &reason))
     }
 
     /// Secrets that this replica stored with its key would lock out the replicas with the right one.

@@ -1,7 +1,5 @@
 //! Writes a configuration to the group. All steps are idempotent, because every replica runs them.
 
-use std::time::Duration;
-
 use muster_actors::context::ServerContext;
 use muster_actors::license::{Bootstrap, ClusterRegistration};
 use muster_actors::session::{ActivateWithRootToken, ReplaceRootToken};
@@ -14,20 +12,17 @@ use muster_log::{
     Resource,
 };
 use muster_pachyderm::auth_v2::{OidcConfig, ResourceType};
-use muster_proto::v1::ClientSettings;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::audit::Retention;
 use muster_state::auth::{bindings, principal};
 use muster_state::fleet::OWN_ID;
-use muster_state::level::Feature;
 use muster_state::secret::{token_digest, without_line_break};
 use tokio::time::Instant;
 
 use super::identity::{IdentityPlan, SetupContext};
 use super::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
 
-const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The address that means this server itself.
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
@@ -61,9 +56,6 @@ pub(super) async fn environment(
     }
 
     let identity = &environment.identity;
-    let has_settings =
-        identity.clients.iter().any(|(_, settings)| *settings != ClientSettings::default());
-    let must_repeat = has_settings && !server.reader.local().has(Feature::SignInRecords);
     if !identity.is_empty() {
         parts.apply("the identity provider", || apply_identity_config(server, identity)).await;
     }
@@ -77,20 +69,9 @@ pub(super) async fn environment(
         parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
     }
     if let Some(roles) = &environment.cluster_roles {
-        let named = roles
-            .iter()
-            .flat_map(|(_, names)| names)
-            .filter_map(|name| muster_state::auth::roles::role(name));
-        for feature in named.filter_map(muster_state::auth::roles::Role::feature) {
-            wait_for_feature(server, feature).await;
-        }
         parts.apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }
 
-    if must_repeat {
-        wait_for_feature(server, Feature::SignInRecords).await;
-        parts.apply("the identity provider", || apply_identity_config(server, identity)).await;
-    }
     parts.rejected
 }
 
@@ -114,13 +95,6 @@ impl Parts {
                 self.rejected.push(what);
             }
         }
-    }
-}
-
-/// A new group starts at the first feature level, too.
-async fn wait_for_feature(server: &ServerContext, feature: Feature) {
-    while !server.reader.local().has(feature) {
-        tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
     }
 }
 
@@ -174,19 +148,9 @@ async fn apply_identity_config(
         client.secret = client_secret(&client.secret, stored.as_deref()).to_owned();
     }
 
-    let IdentityPlan { mut command, warnings, .. } = IdentityPlan::new(&environment, &context);
+    let IdentityPlan { command, warnings, .. } = IdentityPlan::new(&environment, &context);
     for warning in warnings {
         tracing::warn!("{warning}");
-    }
-    let clients = command.clients.iter_mut().filter_map(|it| it.client.as_mut());
-    for client in clients.filter(|it| it.settings.is_some() && !state.has(Feature::SignInRecords)) {
-        // This is no warning, because every new group passes through it. `environment` repeats the step.
-        tracing::info!(
-            id = client.id,
-            "the settings of an OIDC client are not applied until all replicas run a release that \
-             supports them"
-        );
-        client.settings = None;
     }
     server.identity.send(call_as(Internal::AuthServer), command).await
 }

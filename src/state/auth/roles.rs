@@ -67,7 +67,7 @@ fn least(is_sufficient: impl Fn(&Role) -> bool) -> Option<&'static Role> {
 
 impl Role {
     /// For a role that Pachyderm does not have: the feature from which it can be bound.
-    pub fn feature(&self) -> Option<Feature> {
+    pub(crate) fn feature(&self) -> Option<Feature> {
         let own_roles = [
             (&FLEET_VIEWER, Feature::FleetViewer),
             (&ACCESS_VIEWER, Feature::AccessReports),

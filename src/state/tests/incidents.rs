@@ -166,7 +166,6 @@ fn reminders_end_with_the_acknowledgement() {
 #[test]
 fn problems_of_level_2_are_delivered_and_become_incidents() {
     let mut replica = monitored_at(2, &format!("{PAYROLL}1 receiver ops urls=u secret=k"), 197);
-    assert_eq!(replica.state.open_incidents().map(|it| it.id).collect::<Vec<_>>(), [0]);
     assert_eq!(received(&mut replica, "ops"), ["ClusterMissing a", "ClusterLost a"]);
     replica.state.raise_level(level::NEWEST);
     replica.now -= 59;
@@ -185,18 +184,23 @@ fn a_muted_cluster_that_was_lost_at_level_2_has_a_downtime() {
 }
 
 #[test]
-fn disruptions_are_known_at_both_levels() {
+fn a_disruption_concerns_a_region_or_the_fleet() {
     for (region, regions, is_fleet) in [("us", &["eu"][..], false), ("eu", &[], true)] {
         let mut script = format!("1 add a x secret=s\n1 heartbeat a/s every=86400 region={region}");
         for number in 0..10 {
             write!(script, "\n1 add c{number} x secret=s").unwrap();
             write!(script, "\n1 heartbeat c{number}/s every=60 region=eu").unwrap();
         }
-        for level in [2, level::NEWEST] {
-            let state = monitored_at(level, &script, 5).state;
-            assert_eq!(state.is_fleet_disrupted(), is_fleet, "{level} {region}");
-            assert!(is_fleet || state.disrupted_regions().eq(regions.iter().copied()), "{level}");
-        }
+        let state = monitored_at(level::NEWEST, &script, 5).state;
+        let open = |kind| state.incidents().open().filter(move |it| it.kind == kind);
+        assert_eq!(
+            open(muster_log::IncidentKind::FleetDisrupted).count() == 1,
+            is_fleet,
+            "{region}"
+        );
+        let disrupted =
+            open(muster_log::IncidentKind::RegionDisrupted).map(|it| it.subject.as_str());
+        assert!(is_fleet || disrupted.eq(regions.iter().copied()), "{region}");
     }
 }
 

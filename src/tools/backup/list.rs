@@ -19,7 +19,7 @@ use super::{Source, group_of, parse_group};
 pub(crate) struct List {
     /// Directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`,
     /// `GOOGLE_*` or `AZURE_*` variables configure the access. Default: ask the server.
-    #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
+    #[arg(long, env = "MUSTER_BACKUP_TO", value_name = "DESTINATION")]
     from: Option<String>,
     /// Ignore the backups of other groups. The first 8 digits of the ID also match the groups that
     /// were restored from this one.

@@ -56,7 +56,7 @@ pub(crate) enum Backup {
 pub(crate) struct Run {
     /// Directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`,
     /// `GOOGLE_*` or `AZURE_*` variables configure the access.
-    #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
+    #[arg(long, env = "MUSTER_BACKUP_TO", value_name = "DESTINATION")]
     to: String,
     #[command(flatten)]
     keys: BackupKeyFiles,
@@ -68,7 +68,7 @@ pub(crate) struct Run {
 struct Source {
     /// Directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`,
     /// `GOOGLE_*` or `AZURE_*` variables configure the access.
-    #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
+    #[arg(long, env = "MUSTER_BACKUP_TO", value_name = "DESTINATION")]
     from: String,
     /// Ignore the backups of other groups. The first 8 digits of the ID also match the groups that
     /// were restored from this one.

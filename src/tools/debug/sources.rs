@@ -19,7 +19,7 @@ use muster_proto::v1::{
     DiagnosticsRequest, DiagnosticsResponse, EventsRequest, GroupStatus, HealthLevel, Report,
     StatusRequest,
 };
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::bundle::Bundle;
 
@@ -120,12 +120,8 @@ async fn sample(server: &Server, interval: Duration) -> Result<Samples, Failure>
     let send = async |request: DiagnosticsRequest| {
         let mut client = server.replica();
         let request = client.diagnostics(request);
-        server.call(with_timeout(REQUEST_TIMEOUT, request)).await.map_err(|status| {
-            if status.code() == Code::Unimplemented {
-                return Failure::new("its release has no diagnostics");
-            }
-            request_failure(server, "cannot get the diagnostics of", &status)
-        })
+        let response = server.call(with_timeout(REQUEST_TIMEOUT, request)).await;
+        response.map_err(|status| request_failure(server, "cannot get the diagnostics of", &status))
     };
 
     let first = send(DiagnosticsRequest { only_metrics: false }).await?;

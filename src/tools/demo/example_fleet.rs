@@ -6,7 +6,7 @@ use muster_pachyderm::license_v2::{DeleteClusterRequest, ListClustersRequest};
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, SetReceiverRequest};
 
 use super::inbox::Inbox;
-use super::replicas::{REGIONS, Replicas, RootChannel};
+use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 
 /// The receivers of the demo's incident ignore clusters with this label.
@@ -60,18 +60,6 @@ pub(super) const COMMANDS: [&str; 3] = [
     "policy create finance --selector team=finance --group finance --role repoWriter --yes",
     "silence create upgrade warehouse-eu --for 4h --yes",
 ];
-
-/// The demo of release 0.6.0 leaves a cluster without an agent for each of these in each region.
-const EARLIER_WORKLOADS: &str =
-    "payroll billing fraud search ranking ingest warehouse forecast imaging sandbox";
-
-/// Whether only the demo of an earlier release has this cluster.
-pub(super) fn is_obsolete(id: &str) -> bool {
-    OTHERS.iter().all(|cluster| cluster.id != id)
-        && id.split_once('-').is_some_and(|(name, region)| {
-            REGIONS.contains(&region) && EARLIER_WORKLOADS.split(' ').any(|it| it == name)
-        })
-}
 
 pub(super) async fn delete_clusters(
     apis: Vec<LicenseClient<RootChannel>>,

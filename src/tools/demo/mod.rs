@@ -153,7 +153,6 @@ impl Demo {
 
         fleet.start_heartbeats(INTERVAL);
         let licenses = replicas.licenses();
-        example_fleet::delete_clusters(licenses.clone(), example_fleet::is_obsolete).await?;
         let _inbox = example_fleet::add_receiver(replicas).await?;
 
         let clients = Clients::of(replicas);
@@ -322,16 +321,11 @@ impl DemoSecrets {
             // With a newline, because `muster auth use-auth-token` reads a line.
             let root_token = format!("{}\n", entropy::uuid());
             write_secret(&folder.join("root-token"), &root_token)?;
+            for name in ["data-key", "backup-key"] {
+                write_secret(&folder.join(name), &hex::encode(entropy::bytes::<32>()))?;
+            }
             // Written last: it marks the folder as complete.
             write_secret(&key, &pair.private)?;
-        }
-
-        // These are checked separately, as the data of an earlier release lacks them.
-        for name in ["data-key", "backup-key"] {
-            let key = folder.join(name);
-            if !key.try_exists()? {
-                write_secret(&key, &hex::encode(entropy::bytes::<32>()))?;
-            }
         }
         fs::create_dir_all(folder.join("backups"))?;
 

@@ -113,7 +113,7 @@ async fn retry<T>(attempt: impl AsyncFn(&str) -> Result<T, Status>) -> Result<T,
 fn is_temporary(status: &Status) -> bool {
     [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code())
         || status.metadata().contains_key("retry-after")
-        || ErrorReason::of_response(status) == Some(ErrorReason::DiskFull)
+        || ErrorReason::of(status) == Some(ErrorReason::DiskFull)
         || status.message() == "transport error"
 }
 
@@ -121,9 +121,9 @@ fn is_temporary(status: &Status) -> bool {
 fn why_token_has_ended(step: &Step, status: &Status) -> Option<&'static str> {
     let (Step::Auth(token) | Step::Token { token, .. }) = step else { return None };
     let end = token.expiration.as_ref().and_then(clock::from_message);
-    if ErrorReason::of_response(status) == Some(ErrorReason::TokenRevoked) {
+    if ErrorReason::of(status) == Some(ErrorReason::TokenRevoked) {
         Some("the group has revoked it")
-    } else if ErrorReason::of_response(status) == Some(ErrorReason::UserLocked) {
+    } else if ErrorReason::of(status) == Some(ErrorReason::UserLocked) {
         Some("its user is locked in Muster")
     } else if !is_temporary(status) && end.is_some_and(|end| end.0 <= SystemClock.now().0) {
         Some("it has expired")

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 8] = [
     "cluster ",
     "policy ",
     "access ",
@@ -11,9 +11,6 @@ const COMMANDS: [&str; 11] = [
     "incident ",
     "audit list",
     "user lock",
-    "fleet ",
-    "notification ",
-    "auth lock",
 ];
 
 const SYNONYMS: [(&str, &[&str]); 11] = [
@@ -64,12 +61,13 @@ mod tests {
         ("audit list", "region tier label"),
         // `cluster describe` names the receivers of a cluster.
         ("receiver list", "cluster region tier label"),
+        // These take IDs as positional arguments.
+        ("cluster label", "cluster"),
+        ("cluster report", "cluster"),
+        ("cluster rotate-secrets", "cluster"),
+        ("cluster update", "cluster"),
         // These are about single clusters, or about one region.
-        ("cluster delete", "region tier label"),
-        ("cluster describe", "region tier label"),
         ("cluster outage", "cluster tier label"),
-        ("incident ack", "region tier label"),
-        ("incident describe", "region tier label"),
         ("silence delete", "region tier label"),
         ("silence end", "region tier label"),
     ];
@@ -80,12 +78,7 @@ mod tests {
         let mut program = definitions();
         program.build();
         for noun in ["access", "audit", "cluster", "incident", "policy", "receiver", "silence"] {
-            for verb in program
-                .find_subcommand(noun)
-                .unwrap()
-                .get_subcommands()
-                .filter(|it| !it.is_hide_set())
-            {
+            for verb in program.find_subcommand(noun).unwrap().get_subcommands() {
                 let names = verb
                     .get_arguments()
                     .flat_map(|it| it.get_all_aliases().into_iter().flatten().chain(it.get_long()));

@@ -85,18 +85,9 @@ pub fn definitions() -> clap::Command {
         let command = flag_synonyms::add(server_flags::add(command, path), path);
         verb_synonyms::accept_yes(command, path)
     });
-    let program = program.mut_subcommand("auth", hide_user_commands);
     let program = help::add_topic(change_leaves(verb_synonyms::add(program), "", examples::add));
     let template = help::template(&program);
     program.help_template(template)
-}
-
-/// `auth` shares these definitions with `user`, where the help lists them.
-fn hide_user_commands(auth: clap::Command) -> clap::Command {
-    let names = ["lock", "unlock", "describe-lock", "list-locks", "session"];
-    names
-        .into_iter()
-        .fold(auth, |auth, name| auth.mut_subcommand(name, |command| command.hide(true)))
 }
 
 /// Adds what is defined for many commands in one place.

@@ -20,7 +20,7 @@ const KEYWORDS: &[(&str, &[&str])] = &[
     ("alert alerts alarm alarms problems", &["incident list", "receiver list"]),
     ("resolve close", &["incident ack"]),
     ("webhook slack pagerduty email teams notify notifications", &["receiver create"]),
-    ("register onboard", &["cluster create"]),
+    ("enroll register onboard", &["cluster create"]),
     ("ldap oidc saml sso provider", &["connector create"]),
     ("log logs history changes", &["audit list", "cluster events"]),
     ("node nodes member members leader", &["replica list"]),

@@ -31,14 +31,12 @@ pub(super) const SYNONYMS: [&[&str]; 7] = [
 ];
 
 /// These changes ask no question. They accept `--yes`, so that nobody has to remember which ones do.
-const WITHOUT_QUESTION: [&str; 15] = [
+const WITHOUT_QUESTION: [&str; 13] = [
     "user lock",
     "user unlock",
     "connector create",
     "connector update",
     "connector delete",
-    "auth lock",
-    "auth unlock",
     "idp create-connector",
     "idp update-connector",
     "idp delete-connector",

@@ -30,7 +30,7 @@ pub fn confirmed_leader(group: &GroupStatus) -> Option<String> {
 
     let statuses = || group.replicas.iter().flat_map(|report| &report.status);
     let is_confirmed_by = |witness: &&ReplicaStatus| {
-        // If the leader has answered, it knows best. Releases before 0.10.0 report no contacts.
+        // If the leader has answered, it knows best.
         let leader = statuses().find(|it| it.id == witness.leader && responding_voters(it) > 0);
         match leader {
             Some(leader) => {

@@ -31,8 +31,7 @@ const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 const LICENSE: &str = "the license";
 const PUBLIC_CERTIFICATE: &str = muster_replica::Expiry::PUBLIC_CERTIFICATE;
 
-/// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
-/// the response of an older release.
+/// The value of `group.health`. It depends only on the other fields.
 pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let total = count(voters(group));
     let responding = count(voter_statuses(group));
@@ -182,7 +181,6 @@ fn own_problems(status: &ReplicaStatus) -> Vec<Labelled<'_>> {
     labelled_problems(status).filter(|(label, _)| is_own(label)).collect()
 }
 
-/// An earlier release sends no labels for them.
 fn own_notices(status: &ReplicaStatus) -> Vec<Labelled<'_>> {
     let labels = status.notice_labels.iter().map(String::as_str).chain(std::iter::repeat(""));
     labels.zip(status.notices.iter().map(String::as_str)).collect()
@@ -352,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
-        for problem in [ProblemKind::Superseded, ProblemKind::Unheard, ProblemKind::LogStuck] {
+        for problem in [ProblemKind::Unheard, ProblemKind::LogStuck] {
             let third = report_with("c", problem);
             let health =
                 evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));

@@ -1,6 +1,5 @@
 //! Silences as the API and people see them. `muster_monitoring::silences` plans their changes.
 
-pub mod compat;
 pub mod message;
 
 use muster_proto::v1::MaintenanceWindow;

@@ -71,10 +71,6 @@ pub(super) async fn file(request: HttpRequest) -> HttpResponse {
         "" => muster_manual::INDEX_PAGE,
         path => path,
     };
-    if let Some(present) = muster_manual::moved_to(path) {
-        let location = format!("/console/docs/{present}");
-        return HttpResponse::MovedPermanently().insert_header(("location", location)).finish();
-    }
     let content_type = match path.rsplit('.').next() {
         Some("png") => "image/png",
         Some("svg") => "image/svg+xml",

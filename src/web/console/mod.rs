@@ -11,7 +11,6 @@ mod field;
 mod form;
 mod frame;
 mod inputs;
-mod live;
 mod manual;
 mod navigation;
 mod pages;
@@ -154,7 +153,6 @@ static ROUTES: &[Route] = routes! {
     Page "/checklist" => checklist::page,
     Page "/audit" => audit::page,
     Page "/audit.csv" => audit::export,
-    Page "/live" => live::stream,
     Public "/sign-in" => sign_in::page,
     Public "/sign-in/link" => sign_in::with_link,
     Public "/sign-in/provider" => sign_in::start_login,

@@ -3,7 +3,6 @@
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep};
-use muster_state::level::Feature;
 use muster_views::effects::{are_close, to_confirm};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -32,10 +31,6 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
 
 impl Plan {
     pub(super) async fn request(context: &RequestContext, step: Step) -> Result<Plan, Status> {
-        if !context.state.has(Feature::CentralManagement) {
-            return Ok(Plan::default());
-        }
-
         let without_effects = warning_without_effects(&step);
         let is_removal = matches!(step, Step::EndSilence(_) | Step::RemoveReceiver(_));
         let own_maintenance = if let Step::SetSilence(request) = &step {

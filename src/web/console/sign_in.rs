@@ -17,7 +17,6 @@ use muster_pachyderm::auth_v2::{
 use muster_proto::v1::StatusRequest;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_replica::{Call, CallOrigin};
-use muster_state::level::Feature;
 use tokio::time::Instant;
 use tonic::Status;
 use url::Url;
@@ -44,7 +43,7 @@ struct SignIn<'a> {
 
 /// The response to a request without a session.
 pub(super) fn demand(context: &RequestContext) -> HttpResponse {
-    if context.is_update() || context.request.path() == "/console/live" {
+    if context.is_update() {
         return HttpResponse::Unauthorized().finish();
     }
     let next = if context.url() == "/console" { "" } else { context.url() };
@@ -120,7 +119,7 @@ async fn start(
     kind: SessionKind<'_>,
 ) -> Result<String, Status> {
     let sessions = ConsoleSessions(context.server);
-    if !context.has_quorum || !context.state.has(Feature::SignInRecords) {
+    if !context.has_quorum {
         return Ok(sessions.start_local(token)?);
     }
     Ok(sessions.start(Call { caller: caller(token), ..own_call(context) }, token, kind).await?)

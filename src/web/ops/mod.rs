@@ -108,9 +108,7 @@ pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::
 /// reject this process. A missing leader is no reason to restart.
 async fn livez(ops: web::Data<Ops>) -> HttpResponse {
     if ops.replica().is_some_and(|replica| !replica.is_live()) {
-        return probe_response(Some(
-            "the Raft thread is blocked, or peers reject this process: restart it",
-        ));
+        return probe_response(Some("the Raft thread is blocked: restart the replica"));
     }
     probe_response(
         (!ops.watchdog.is_live()).then_some("the API's runtime is blocked: restart the replica"),

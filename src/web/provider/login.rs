@@ -342,9 +342,7 @@ impl ProviderRequest {
                 // The user name is not recorded, because it may be a password in the wrong field.
                 self.audit_refusal(format!("login at {connector}"), "PASSWORD_WRONG");
                 if let Some(interval) = attempt.failed() {
-                    provider
-                        .count_wrong_password(&self.view, connector, name, interval, &browser)
-                        .await;
+                    provider.count_wrong_password(connector, name, interval, &browser).await;
                 }
                 self.password_form(login, prompt, Some(name))
             }

@@ -232,12 +232,6 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             "Verify your address with your identity provider, and sign in again.",
         ),
         LoginError::NoDataKey => NO_DATA_KEY,
-        LoginError::UpgradeUnfinished => Message::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "This identity provider cannot be used yet",
-            "An upgrade of the server is not finished.",
-            ADMIN,
-        ),
         LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
             RequestError::UnknownUserCode,
         ))

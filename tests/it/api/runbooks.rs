@@ -63,7 +63,6 @@ async fn every_runbook_opens_without_a_login_or_a_quorum_and_has_no_dead_link() 
 
     assert!(pages.len() > 80, "{:?}", pages.keys());
     assert!(pages.contains_key("/console/docs/CHANGELOG.md"));
-    assert_eq!(http::get(port, "/console/docs/reference/fleet.md").unwrap().status, 301);
 
     let found = http::get(port, "/console/docs?search=silence+%3Cb%3E").unwrap().body;
     assert!(found.contains("guides/silences.md#") && !found.contains("<b>"), "{found}");

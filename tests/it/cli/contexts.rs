@@ -120,7 +120,7 @@ fn commands_connect_to_the_address_of_the_environment_and_store_the_deployment_i
 #[test]
 fn invalid_arguments_of_musters_own_commands_exit_with_2() {
     let cli = Cli::new();
-    for arguments in [&["fly"][..], &["fleet", "fly"], &["replica", "list", "--wings"]] {
+    for arguments in [&["fly"][..], &["cluster", "fly"], &["replica", "list", "--wings"]] {
         assert_eq!(cli.run(arguments).code, 2, "{arguments:?}");
     }
 }

@@ -38,9 +38,6 @@ fn the_help_lists_each_command_in_exactly_one_group() {
 fn each_command_has_its_own_help_completion_and_man_page() {
     let cli = Cli::new();
     let completion = cli.ok(&["completion", "fish"]);
-    for hidden in ["fleet", "notification"] {
-        assert!(!completion.contains(&format!("-a \"{hidden}\"")), "{hidden}");
-    }
     cli.ok(&["man", "pages"]);
     let index = fs::read_to_string(cli.home().join("pages/muster.1")).unwrap().replace("\\-", "-");
     for name in command_names().into_iter().filter(|name| name != "pachctl") {

@@ -16,5 +16,6 @@ mod pachctl;
 mod pachctl_auth;
 mod pachctl_config;
 mod pachctl_idp;
+mod releases;
 mod server_choice;
 mod updates;

@@ -52,31 +52,24 @@ fn arguments(name: &str, command: &Command) -> String {
     match name {
         "apply" | "diff" => "-f fleet.yaml",
         "auth revoke" => "--user user:a",
-        "auth session revoke" | "user session revoke" => "--user a",
+        "user session revoke" => "--user a",
         "backup run" => "--to backups",
-        "fleet access" | "access list" | "access describe" => "--all",
-        "fleet ca announce" | "cluster ca announce" => "--public",
-        "fleet label" | "cluster label" => "a k=v",
-        "fleet maintenance start" | "silence create" | "silence update" => "m a --for 1h",
-        "fleet outage" | "cluster outage" => "--from 2h --until 1h",
+        "access list" | "access describe" => "--all",
+        "cluster ca announce" => "--public",
+        "cluster label" => "a k=v",
+        "silence create" | "silence update" => "m a --for 1h",
+        "cluster outage" => "--from 2h --until 1h",
         "upgrade run" => "-- true",
-        "fleet policy set" | "fleet policy update" | "policy create" | "policy update" => {
-            "p --all --principal user:a --role repoReader"
-        }
-        "fleet maintenance end"
-        | "silence end"
+        "policy create" | "policy update" => "p --all --principal user:a --role repoReader",
+        "silence end"
         | "silence delete"
         | "cluster rotate-secrets"
         | "connector check"
         | "replica add"
-        | "fleet rotate-secrets"
-        | "idp check-connector"
         | "replica prefer" => "a",
-        "fleet set" | "cluster update" => "a --tier t",
+        "cluster update" => "a --tier t",
         "incident ack" => "1",
-        "notification add" | "receiver create" | "receiver update" => {
-            "webhook w http://127.0.0.1:9"
-        }
+        "receiver create" => "webhook w http://127.0.0.1:9",
         "replica configure" => "--voters 3",
         _ => {
             let required = command.get_arguments().filter(|argument| argument.is_required_set());
@@ -171,5 +164,5 @@ async fn the_variable_does_not_redirect_a_command_for_a_pachd() {
     assert!(cli.ok(&["enterprise", "get-state"]).contains("No Pachyderm Enterprise token"));
     cli.ok(&["enterprise", "register", "--id", "payroll"]);
     assert!(cli.ok(&["enterprise", "get-state"]).contains("ACTIVE"));
-    assert!(cli.ok(&["fleet", "list"]).contains("payroll"));
+    assert!(cli.ok(&["cluster", "list"]).contains("payroll"));
 }

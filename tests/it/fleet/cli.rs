@@ -208,29 +208,28 @@ async fn several_clusters_are_changed_after_a_confirmation() {
 async fn invalid_arguments_of_fleet_commands_are_explained() {
     let (_replicas, cli, _client, _secret) = start().await;
     for (line, code, text) in [
-        ("list --state sleepy", 2, "[possible values: down, unknown, up, lost, missing"),
-        ("list -l team=a=b", 2, "invalid selector"),
-        ("list --silent-for 2fortnights", 2, "unknown unit"),
-        ("describe pach", 1, "try:   muster cluster describe pach-1"),
-        ("set pach-1", 2, "--region"),
-        ("set --mute", 2, "no clusters are selected"),
-        ("set pach-1 pach-9 --mute", 1, "no cluster is registered as \"pach-9\""),
-        ("set pach-1 --region eu --for 1h", 2, "--mute"),
-        ("set pach-1 --unmute --reason x", 2, "cannot be used with"),
-        ("set pach-1 --region a/b", 2, "invalid region"),
-        ("set -l team=x --mute", 1, "no cluster matches the filter"),
-        ("label pach-1 team", 2, "no label is given"),
-        ("maintenance start x --for 2h", 2, "--selector"),
-        ("maintenance start x -l a=b", 2, "--for"),
-        ("maintenance start pach-1 pach-2 --for 2h", 2, "is a cluster"),
-        ("maintenance start x --until 2020-01-01 --region eu", 2, "in the past"),
-        ("maintenance end x", 1, "there is no silence"),
-        ("outage --from 1h --until 2h", 2, "invalid outage"),
-        ("events --type lost", 2, "ClusterLost"),
+        ("cluster list --state sleepy", 2, "[possible values: down, unknown, up, lost, missing"),
+        ("cluster list -l team=a=b", 2, "invalid selector"),
+        ("cluster list --silent-for 2fortnights", 2, "unknown unit"),
+        ("cluster describe pach", 1, "try:   muster cluster describe pach-1"),
+        ("cluster update pach-1", 2, "--region"),
+        ("cluster update --mute", 2, "no clusters are selected"),
+        ("cluster update pach-1 pach-9 --mute", 1, "no cluster is registered as \"pach-9\""),
+        ("cluster update pach-1 --region eu --for 1h", 2, "--mute"),
+        ("cluster update pach-1 --unmute --reason x", 2, "cannot be used with"),
+        ("cluster update pach-1 --region a/b", 2, "invalid region"),
+        ("cluster update -l team=x --mute", 1, "no cluster matches the filter"),
+        ("cluster label pach-1 team", 2, "no label is given"),
+        ("silence create x --for 2h", 2, "--selector"),
+        ("silence create x -l a=b", 2, "--for"),
+        ("silence create pach-1 pach-2 --for 2h", 2, "is a cluster"),
+        ("silence create x --until 2020-01-01 --region eu", 2, "in the past"),
+        ("silence end x", 1, "there is no silence"),
+        ("cluster outage --from 1h --until 2h", 2, "invalid outage"),
+        ("cluster events --type lost", 2, "ClusterLost"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
-        // Scripts of earlier releases use this spelling.
-        let ran = cli.run(&[&["fleet"], &words[..]].concat());
+        let ran = cli.run(&words);
         assert_eq!(ran.code, code, "{line}: {ran:?}");
         assert!(ran.err.contains(text), "{line}: {ran:?}");
     }

@@ -212,12 +212,12 @@ async fn invalid_membership_changes_are_rejected() {
 
     replicas.kill(1);
     let down = wait::until("the group to be down", || {
-        let ran = operator.run(&["status"]);
+        let ran = operator.run(&["describe"]);
         (ran.code == 8).then_some(ran)
     });
     assert!(down.out.contains("SILENT"), "{down:?}");
     replicas.kill(0);
-    assert_eq!(operator.run(&["status"]).code, 8);
+    assert_eq!(operator.run(&["describe"]).code, 8);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn replica_with_a_low_disk_is_not_promoted() {
     let waits = |name: &str| operator.promotion_blocker(name);
     wait::until("the report of the disk", || waits("r2").filter(|it| it.contains("disk is low")));
     wait::until("r1 to be ready for promotion", || waits("r1").filter(|it| it.contains("even")));
-    let status = operator.run(&["status"]);
+    let status = operator.run(&["describe"]);
     assert!(status.out.contains("not promoted:  its disk is low"), "{status:?}");
     assert!(status.code == 7 && status.err.contains("r2: little free disk space"), "{status:?}");
     let refused = operator.run(&["promote", "r1", "r2"]);

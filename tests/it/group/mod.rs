@@ -17,5 +17,6 @@ mod restart_model;
 mod restart_settings;
 mod restart_turns;
 mod sick_replica;
+mod skipped_release;
 mod stale_reads;
 pub(crate) mod upgrade;

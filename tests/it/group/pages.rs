@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::support::cli::Cli;
-use crate::support::replicas::{Replicas, Setup, level_of_new_groups};
+use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
@@ -19,13 +19,7 @@ const CUT_OFF: &str =
 const QUORUM_LOST: &str = "critical MusterQuorumLost: Muster has lost the majority";
 const RESTORED: &str = "critical MusterRestoreQuarantine";
 
-fn region_lost() -> &'static str {
-    if level_of_new_groups() >= 11 {
-        "warning MusterRegionDisconnected: The replicas in region ap"
-    } else {
-        "critical MusterRegionDisconnected: The replicas in region ap"
-    }
-}
+const REGION_LOST: &str = "warning MusterRegionDisconnected: The replicas in region ap";
 
 type Event = (&'static str, fn(&mut Site), Vec<&'static str>);
 
@@ -35,7 +29,7 @@ fn events() -> [Event; 7] {
         ("rolling restart", Site::restart_all, vec![]),
         ("leadership transfer", Site::transfer_leadership, vec![]),
         ("certificate renewal", Site::renew_certificates, vec![]),
-        ("lost region", Site::lose_region, vec![region_lost()]),
+        ("lost region", Site::lose_region, vec![REGION_LOST]),
         ("partition, seen from the isolated region", Site::silence_the_others, vec![CUT_OFF]),
         ("lost quorum and restore", Site::lose_quorum_and_restore, vec![QUORUM_LOST, RESTORED]),
     ]
@@ -141,7 +135,7 @@ impl Site {
 
     fn lose_region(&mut self) {
         self.replicas.kill(2);
-        self.wait_for(region_lost());
+        self.wait_for(REGION_LOST);
         self.launch(2, &[]);
     }
 

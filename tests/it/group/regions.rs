@@ -79,7 +79,7 @@ fn leadership_and_timeouts_are_configured_without_a_restart() {
     wait_leader("r1");
     launch(&mut replicas, 2, "ap");
     wait_leader("r2");
-    wait_output(&operator, &["status"], "ap, us; leadership moves at most once in 1s");
+    wait_output(&operator, &["describe"], "ap, us; leadership moves at most once in 1s");
     let misspelt = operator.run(&["prefer", "EU"]);
     assert!(misspelt.code == 1 && misspelt.err.contains("one of: ap, eu, us"), "{misspelt:?}");
     assert_eq!(operator.ok(&["prefer", "--none"]), "preferred regions: none\n");

@@ -1,4 +1,4 @@
-//! A rolling upgrade from each earlier release, under load.
+//! A rolling upgrade from the previous release, under load.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,63 +18,10 @@ use crate::support::{skip, wait};
 pub(crate) struct Release {
     commit: &'static str,
     pub(crate) feature_level: u32,
-    /// The end of its message when it finds data of this release.
-    refusal: &'static str,
 }
 
-const FIRST: Release =
-    Release { commit: "be311d8", feature_level: 1, refusal: "this version knows 1" };
-const SECOND: Release = Release {
-    commit: "930c416",
-    feature_level: 2,
-    refusal: "but this release supports only up to 2",
-};
-const THIRD: Release = Release {
-    commit: "8390cc7",
-    feature_level: 3,
-    refusal: "but this release supports only up to 3",
-};
-const FOURTH: Release = Release {
-    commit: "8638f01",
-    feature_level: 4,
-    refusal: "but this release supports only up to 4",
-};
-/// Version 0.5.0.
-const FIFTH: Release = Release {
-    commit: "7696487",
-    feature_level: 5,
-    refusal: "but this release supports only up to 5",
-};
-/// Version 0.6.0.
-const SIXTH: Release = Release {
-    commit: "c90c932",
-    feature_level: 6,
-    refusal: "but this release supports only up to 6",
-};
-/// Version 0.7.0.
-const SEVENTH: Release = Release {
-    commit: "0daeccd",
-    feature_level: 7,
-    refusal: "but this release supports only up to 7",
-};
-/// Version 0.8.0.
-const EIGHTH: Release = Release {
-    commit: "7bfdda9b",
-    feature_level: 8,
-    refusal: "but this release supports only up to 8",
-};
-/// Version 0.9.0.
-const NINTH: Release = Release {
-    commit: "5606850f",
-    feature_level: 9,
-    refusal: "but this release supports only up to 9",
-};
-/// Version 0.10.0.
-pub(crate) const PREVIOUS: Release = Release {
-    commit: "4d3a4e3c",
-    feature_level: 10,
-    refusal: "but this release supports only up to 10",
-};
+/// Version 0.11.0.
+pub(crate) const PREVIOUS: Release = Release { commit: "f28f41b8", feature_level: level::FLOOR };
 
 impl Release {
     pub(crate) fn binary(&self) -> Option<PathBuf> {
@@ -96,10 +43,7 @@ impl Release {
         }
         replicas.wait_ready();
         replicas.client(0).activate(&code()).await.unwrap();
-        // The first release does not report its level.
-        if self.feature_level > level::OLDEST {
-            wait_feature_level(&replicas, self.feature_level).await;
-        }
+        wait_feature_level(&replicas, self.feature_level).await;
         replicas
     }
 }
@@ -130,10 +74,7 @@ pub(crate) async fn wait_feature_level(replicas: &Replicas, level: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_the_previous_release_loses_no_acknowledged_write() {
-    upgrade_by_hand(&PREVIOUS).await;
-}
-
-async fn upgrade_by_hand(release: &Release) {
+    let release = &PREVIOUS;
     let Some(released) = release.binary() else { return };
     let flags = vec!["--snapshot-entries=400".to_owned()];
     let mut replicas =
@@ -156,6 +97,27 @@ async fn upgrade_by_hand(release: &Release) {
     load.stop_and_check(&replicas).await;
 
     check_downgrade(&mut replicas, 2, release);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deferred_upgrade_and_its_rollback_lose_no_acknowledged_write() {
+    let Some(released) = PREVIOUS.binary() else { return };
+    let mut replicas =
+        PREVIOUS.start(&released, Setup::with_flags(&["--defer-finalization"])).await;
+    let load = Load::start(&replicas);
+    for program in [Path::new(env!("CARGO_BIN_EXE_muster")), &released] {
+        for at in 0..3 {
+            load.wait_acknowledged(50).await;
+            assert_eq!(replicas.terminate(at).code(), Some(0));
+            let mut command = with_binary(program, &replicas.command(at));
+            replicas.launch_command(at, &mut command);
+            replicas.wait_replica_ready(at);
+            load.assert_no_wrong_response(&format!("replica {at} runs {}", program.display()));
+        }
+        load.wait_acknowledged(50).await;
+        assert_eq!(feature_levels(&replicas).await, [PREVIOUS.feature_level; 3]);
+    }
+    load.stop_and_check(&replicas).await;
 }
 
 #[tokio::test]
@@ -185,33 +147,30 @@ fn stored_data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The earlier release stops at data that it does not support, and the current one continues with it.
-/// A release with the same feature level runs.
 fn check_downgrade(replicas: &mut Replicas, at: usize, release: &Release) {
     replicas.terminate(at);
     let before = stored_data(&replicas.data_folder(at));
     let mut command = with_binary(&release.binary().unwrap(), &replicas.command(at));
     replicas.launch_command(at, &mut command);
-    if release.feature_level == level::NEWEST {
-        replicas.wait_replica_ready(at);
-        return;
-    }
     let code = replicas.wait_exit(at).code();
     let printed = replicas.log_text(at);
     let last = printed.lines().rfind(|line| !line.starts_with("  try:")).unwrap_or_default();
     assert_eq!(code, Some(EXIT_REJECTED), "{last}");
-    assert!(last.contains(&format!("has format {}, {}", level::NEWEST, release.refusal)), "{last}");
+    let refusal = format!(
+        "has format {}, but this release supports only up to {}",
+        level::NEWEST,
+        release.feature_level
+    );
+    assert!(last.contains(&refusal), "{last}");
     assert!(stored_data(&replicas.data_folder(at)) == before, "the data was changed");
     replicas.launch(at);
     replicas.wait_replica_ready(at);
 }
 
+/// The test is the service manager: the command creates a file, and waits until it is deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_run_restarts_one_replica_of_the_previous_release_at_a_time() {
-    upgrade_with_upgrade_run(&PREVIOUS).await;
-}
-
-/// The test is the service manager: the command creates a file, and waits until it is deleted.
-async fn upgrade_with_upgrade_run(release: &Release) {
+    let release = &PREVIOUS;
     let Some(released) = release.binary() else { return };
     let mut replicas = release.start(&released, Setup::default()).await;
     let load = Load::start(&replicas);
@@ -253,7 +212,6 @@ async fn upgrade_with_upgrade_run(release: &Release) {
     assert_eq!(restarted, [0, 1, 2]);
     wait_feature_level(&replicas, level::NEWEST).await;
     load.wait_acknowledged(20).await;
-    // Without a snapshot, unlike above.
     check_downgrade(&mut replicas, 1, release);
     load.stop_and_check(&replicas).await;
 }
@@ -270,66 +228,4 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
     let ran = cli.run(&["upgrade", "run", "--timeout=1s", &address, "--", "echo", "{name}"]);
     assert_eq!((ran.code, ran.out.as_str()), (7, ""), "{ran:?}");
     assert!(ran.err.contains("should be stopped"), "{ran:?}");
-}
-
-mod older_releases {
-    use super::{
-        EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
-        upgrade_with_upgrade_run,
-    };
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&FIRST).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_second_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&SECOND).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_third_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&THIRD).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_fourth_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&FOURTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_fifth_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&FIFTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_sixth_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&SIXTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_seventh_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&SEVENTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_eighth_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&EIGHTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rolling_upgrade_from_the_ninth_release_loses_no_acknowledged_write() {
-        upgrade_by_hand(&NINTH).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn upgrade_run_restarts_one_replica_of_the_first_release_at_a_time() {
-        upgrade_with_upgrade_run(&FIRST).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn upgrade_run_restarts_one_replica_of_the_second_release_at_a_time() {
-        upgrade_with_upgrade_run(&SECOND).await;
-    }
 }

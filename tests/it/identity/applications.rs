@@ -126,7 +126,7 @@ async fn services_get_own_tokens_and_see_only_those_of_trusted_peers() {
     assert_eq!(introspect(&replicas, "app", &tokens["id_token"]).await, inactive);
     refresh_tokens(&replicas, 0, "app", &tokens["refresh_token"]).await;
     assert_eq!(introspect(&replicas, "app", &tokens["refresh_token"]).await, inactive);
-    cli.ok(&["auth", "session", "revoke", "--user", MOCK_EMAIL]);
+    cli.ok(&["user", "session", "revoke", "--user", MOCK_EMAIL]);
     assert_eq!(introspect(&replicas, "app", &tokens["access_token"]).await, inactive);
 }
 

@@ -285,9 +285,9 @@ async fn environment_configures_the_provider_at_every_start() {
     let result = root.set_config(IdentityServerConfig::default()).await;
     assert_rejected(result, Code::FailedPrecondition, text);
     let cli = root_cli(&replicas, 1);
-    cli.ok(&["idp", "check-connector", "test"]);
+    cli.ok(&["connector", "check", "test"]);
     let other = "{id: x, name: X, type: mockCallback, config: {a: b}}";
-    let refused = cli.run_with(&["idp", "check-connector", "--config", "-"], other).err;
+    let refused = cli.run_with(&["connector", "check", "--config", "-"], other).err;
     assert!(refused.contains("only stored connectors can be checked"), "{refused}");
 
     replicas.restart(0);

@@ -1,4 +1,4 @@
-//! `muster idp check-connector`, with OpenLDAP and with Muster itself as the other provider.
+//! `muster connector check`, with OpenLDAP and with Muster itself as the other provider.
 
 use expect_test::expect;
 use rcgen::{CertificateParams, date_time_ymd};
@@ -19,7 +19,7 @@ fn document(kind: &str, config: &Value) -> String {
 }
 
 fn check(cli: &Cli, kind: &str, config: &Value) -> CommandOutput {
-    cli.run_with(&["idp", "check-connector", "--config", "-"], &document(kind, config))
+    cli.run_with(&["connector", "check", "--config", "-"], &document(kind, config))
 }
 
 #[track_caller]
@@ -71,7 +71,7 @@ async fn each_mistake_of_an_ldap_connector_is_named() {
         assert_eq!(output.code, 0, "{}", output.err);
     }
     let no_match = document("ldap", &directory.connector_config(&matcher("uid", "member")));
-    let found = cli.ok_with(&["idp", "check-connector", "--config=-", "--user=ann"], &no_match);
+    let found = cli.ok_with(&["connector", "check", "--config=-", "--user=ann"], &no_match);
     assert!(found.ends_with("groups  none\n"), "{found}");
     assert_eq!(cli.ok(&["idp", "list-connector"]), "", "nothing is stored");
 }
@@ -136,7 +136,7 @@ async fn a_user_is_shown_as_a_login_would_find_it() {
     let config =
         directory.connector_config(&json!({"groupPrefix": "corp:", "allowedGroups": ["inner"]}));
     cli.ok_with(&["idp", "create-connector"], &document("ldap", &config));
-    let find = |user: &str| cli.run(&["idp", "check-connector", "corp", "--user", user]);
+    let find = |user: &str| cli.run(&["connector", "check", "corp", "--user", user]);
 
     let ann = find("ann");
     assert_eq!(ann.code, 0, "{}", ann.err);
@@ -158,10 +158,10 @@ async fn a_user_is_shown_as_a_login_would_find_it() {
         assert_fails(&output, "find the user", "no entry has this login name");
         assert!(!output.out.contains('\u{1b}'), "{}", output.out);
     }
-    assert!(cli.fails(&["idp", "check-connector", "other"]).contains("ID does not exist"));
+    assert!(cli.fails(&["connector", "check", "other"]).contains("ID does not exist"));
     assert!(find("").err.contains("a value is required"), "{}", find("").err);
     let misspelled = "{id: corp, confg: {bindPW: wrong}}";
-    let output = cli.run_with(&["idp", "check-connector", "--config=-"], misspelled);
+    let output = cli.run_with(&["connector", "check", "--config=-"], misspelled);
     assert!(output.err.contains("config is missing or empty"), "{}", output.err);
     wait_audit_line(&replicas, &["CheckConnector", "connector:corp user:ann"]);
 }
@@ -240,7 +240,7 @@ async fn each_mistake_of_an_oidc_connector_is_named() {
         assert_fails(&with(mistake), step, cause);
     }
     let config = document("oidc", &json!({"issuer": issuer, "clientID": "app"}));
-    let output = cli.run_with(&["idp", "check-connector", "--config=-", "--user=ann"], &config);
+    let output = cli.run_with(&["connector", "check", "--config=-", "--user=ann"], &config);
     assert!(
         output.err.contains("only ldap and atlassian-crowd connectors can search a user"),
         "{}",
@@ -277,7 +277,7 @@ async fn a_provider_without_usable_endpoints_fails_the_check() {
 fn before_auth_is_active_the_next_command_is_named() {
     let replicas = Replicas::start(1);
     let cli = Cli::connected(&replicas.pachd_address(0));
-    for command in [&["idp", "check-connector", "corp"][..], &["idp", "rotate-key"]] {
+    for command in [&["connector", "check", "corp"][..], &["idp", "rotate-key"]] {
         let error = cli.fails(command);
         assert!(error.contains("run muster auth activate"), "{error}");
     }

@@ -95,7 +95,7 @@ async fn the_next_leader_finishes_a_round() {
     company.ldap.set_attribute("u0", "pwdAccountLockedTime", "000001010000Z");
 
     // The leader locks the disabled user, and then waits for its second look at the deleted one.
-    wait::until("the first lock", || admin.ok(&["auth", "list-locks"]).find("u0@"));
+    wait::until("the first lock", || admin.ok(&["user", "list-locks"]).find("u0@"));
     company.replicas.kill(leader);
     company.replicas.launch(leader);
     company.replicas.wait_ready();
@@ -120,7 +120,7 @@ async fn a_mass_removal_is_previewed_held_and_approved() {
     let Some(company) = Company::start(1, "1s", 11, &json!({})).await else { return };
     let admin = root_cli(&company.replicas, 0);
     company.delete((0..11).map(|number| dn(&format!("u{number}"))));
-    assert_eq!(admin.ok(&["idp", "check-connector", "co"]).matches("no longer found").count(), 11);
+    assert_eq!(admin.ok(&["connector", "check", "co"]).matches("no longer found").count(), 11);
 
     let config =
         company.ldap.connector_config(&json!({"followDirectory": true, "maxRemovalPercent": 50}));

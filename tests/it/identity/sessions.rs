@@ -115,7 +115,7 @@ async fn single_sign_on_can_be_turned_off() {
     let mut ann = Visitor::at(0);
     assert!(ann.sign_in(&replicas).await["id_token"].is_string());
     assert_eq!(ann.outcome(&replicas, &[]).await, "page");
-    assert_eq!(root_cli(&replicas, 0).ok(&["auth", "session", "list"]).trim(), "no sessions");
+    assert_eq!(root_cli(&replicas, 0).ok(&["user", "session", "list"]).trim(), "no sessions");
 }
 
 #[tokio::test]
@@ -174,14 +174,11 @@ async fn a_logout_needs_the_user_or_an_administrator() {
     let tokens = ann.sign_in(&replicas).await;
     phone.sign_in(&replicas).await;
     let id = claims(&tokens["id_token"])["sid"].as_str().unwrap().to_owned();
-    let listed = cli.ok(&["auth", "session", "list", "--user", MOCK_EMAIL]);
+    let listed = cli.ok(&["user", "session", "list", "--user", MOCK_EMAIL]);
     assert!(listed.contains(&id) && listed.matches(MOCK_EMAIL).count() == 2, "{listed}");
-    assert_eq!(cli.ok(&["auth", "session", "list", "--user=bob"]).trim(), "no sessions");
-    assert_eq!(cli.ok(&["auth", "session", "revoke", &id]).trim(), "ended 1 session");
-    assert!(
-        cli.fails(&["auth", "session", "revoke", &id, "--enterprise"])
-            .contains("no session matches")
-    );
+    assert_eq!(cli.ok(&["user", "session", "list", "--user=bob"]).trim(), "no sessions");
+    assert_eq!(cli.ok(&["user", "session", "revoke", &id]).trim(), "ended 1 session");
+    assert!(cli.fails(&["user", "session", "revoke", &id]).contains("no session matches"));
     let renewed = refresh_tokens(&replicas, 0, "app", &tokens["refresh_token"]).await;
     assert_eq!(renewed.json()["error"], "invalid_grant");
     assert_eq!(
@@ -193,7 +190,7 @@ async fn a_logout_needs_the_user_or_an_administrator() {
 
     use_token(&cli, &create_robot_token(&replicas.client(0), "no-role", 0).await);
     for command in [&["list"][..], &["revoke", "--user", MOCK_EMAIL]] {
-        let error = cli.fails(&[&["auth", "session"], command].concat());
+        let error = cli.fails(&[&["user", "session"], command].concat());
         assert!(error.contains("not authorized"), "{error}");
     }
     let invalid = "{id: a, name: a, public: true, client_credentials: true}";
@@ -208,7 +205,7 @@ async fn a_logout_works_after_the_expiry_without_the_cookie_and_with_bad_paramet
     let (first, second) = (ann.sign_in(&replicas).await, bob.sign_in(&replicas).await);
     let cli = root_cli(&replicas, 0);
     wait::until("their expiry", || {
-        (cli.ok(&["auth", "session", "list"]).matches("expired").count() == 2).then_some(())
+        (cli.ok(&["user", "session", "list"]).matches("expired").count() == 2).then_some(())
     });
     assert_eq!(ann.outcome(&replicas, &[]).await, "page");
     let status =

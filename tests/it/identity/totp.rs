@@ -202,10 +202,9 @@ async fn the_setting_is_rejected_where_it_would_not_be_enforced() {
         ran.err
     };
     let (_folder, setup) = setup_with_data_key();
-    let replicas = start_setup_with_auth(1, Setup { env: deferred_at(8), ..setup }).await;
+    let replicas = start_setup_with_auth(1, setup).await;
     let cli = root_cli(&replicas, 0);
     for (from, to, reason) in [
-        ("requireTOTP", "requireTOTP", "level 9"),
         ("requireTOTP", "requireTOPT", "write requireTOTP: true"),
         ("requireTOTP", "requireMFA", "write requireTOTP: true"),
         ("true", "'yes'", "true or false"),

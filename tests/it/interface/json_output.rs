@@ -151,46 +151,45 @@ async fn keys_of_json_output_stay() {
 async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     let webhook = WebhookServer::start(|_| Some(500));
     let url = webhook.url.clone();
-    let add = ["notification", "add", "webhook", "first", &url];
-    wait::until("the newest feature level", || (recorder.cli.run(&add).code == 0).then_some(()));
-    recorder.record("notification remove", "first");
-    recorder.record("notification add", &format!("webhook ops {url} --min-severity=warning"));
-    recorder.record("notification test", "ops");
+    recorder.run(&format!("receiver create webhook first {url}"));
+    recorder.record("receiver delete", "first");
+    recorder.record("receiver create", &format!("webhook ops {url} --min-severity=warning"));
+    recorder.record("receiver test", "ops");
     for id in ["edge", "spare"] {
         let address = format!("--address=grpc://{id}.example:30650");
         recorder.run(&format!("license add-cluster --id={id} --secret=secret-of-{id} {address}"));
     }
-    recorder.record("fleet set", "edge --region=eu --tier=production --interval=1s");
-    recorder.record("fleet label", "edge team=data");
+    recorder.record("cluster update", "edge --region=eu --tier=production --interval=1s");
+    recorder.record("cluster label", "edge team=data");
     replicas.client(0).heartbeat("edge", "secret-of-edge", "2.11.6").await.unwrap();
-    recorder.record("fleet outage", "--region=us --from=3h --until=2h");
-    recorder.record("fleet maintenance start", "upgrade --region=us --for=1h");
-    recorder.record("fleet maintenance start", "reboot spare --for=1h");
-    recorder.record_with("fleet maintenance list", "", &["/maintenance/0"]);
-    recorder.record("fleet maintenance describe", "upgrade");
-    recorder.record("fleet maintenance end", "upgrade");
-    recorder.record("fleet maintenance end", "--cluster=spare");
+    recorder.record("cluster outage", "--region=us --from=3h --until=2h");
+    recorder.record("silence create", "upgrade --region=us --for=1h");
+    recorder.record("silence create", "reboot spare --for=1h");
+    recorder.record_with("silence list", "", &["/maintenance/0"]);
+    recorder.record("silence describe", "upgrade");
+    recorder.record("silence end", "upgrade");
+    recorder.record("silence end", "--cluster=spare");
     recorder.record_with("status", "", &["/clusters/problems/0"]);
-    recorder.record_with("fleet describe", "edge", &["/heartbeats/0", "/events/0"]);
+    recorder.record_with("cluster describe", "edge", &["/heartbeats/0", "/events/0"]);
     recorder.record_with("incident list", "--cluster=edge", &["/incidents/0"]);
     let listed = recorder.record("incident list", "--cluster=edge");
     let id = listed["incidents"][0]["id"].to_string();
     recorder.record("incident ack", &id);
     recorder.record_with("incident describe", &id, &["/timeline/0", "/deliveries/0"]);
     recorder.record_with("status", "", &["/open_incidents/incidents/0"]);
-    recorder.record("fleet list", "");
-    recorder.record("fleet report", "");
-    recorder.record("fleet events", "");
+    recorder.record("cluster list", "");
+    recorder.record("cluster report", "");
+    recorder.record("cluster events", "");
     let receiver = ["/receivers/0/failed/0", "/receivers/0/attempts/0"];
-    recorder.record_with("notification list", "", &receiver);
-    recorder.record("notification describe", "ops");
-    recorder.record("notification retry", "ops");
+    recorder.record_with("receiver list", "", &receiver);
+    recorder.record("receiver describe", "ops");
+    recorder.record("receiver retry", "ops");
     for request in webhook.requests(Some(500)) {
         recorder.add("webhook", "", &request.json());
     }
 
-    let mut watch = Stream::start(recorder, "fleet list --watch");
-    let mut events = Stream::start(recorder, "fleet events --follow");
+    let mut watch = Stream::start(recorder, "cluster list --watch");
+    let mut events = Stream::start(recorder, "cluster events --follow");
     watch.record_until(recorder, "spare");
     recorder.run("license delete-cluster --id=spare");
     watch.record_until(recorder, "\"removed\"");
@@ -252,8 +251,8 @@ fn record_administration(recorder: &mut Recorder, replicas: &Replicas) {
     );
     let load = SMALL_LOAD.replace("--clusters=1", "--token-file=root --connector=m");
     recorder.record_plain("bench login", &format!("{load} --target={address}"));
-    recorder.record("auth session list", "");
-    recorder.record("auth session revoke", "--user=kilgore@kilgore.trout");
+    recorder.record("user session list", "");
+    recorder.record("user session revoke", "--user=kilgore@kilgore.trout");
 }
 
 fn record_lists(recorder: &mut Recorder) {
@@ -289,7 +288,7 @@ fn record_lists(recorder: &mut Recorder) {
     recorder.record("idp list-client", "");
     recorder.record("idp get-client", "app");
     recorder.record("idp get-connector", "m");
-    recorder.record("idp check-connector", "m");
+    recorder.record("connector check", "m");
 }
 
 /// The benchmark of logins has left an account of the connector `m`.
@@ -309,41 +308,41 @@ fn record_users(recorder: &mut Recorder) {
 
 /// A managed cluster has a policy for a project that it lacks.
 async fn record_management(recorder: &mut Recorder) {
-    recorder.record("fleet enrollment-token create", "");
-    recorder.record("fleet enrollment-token list", "");
+    recorder.record("cluster enrollment-token create", "");
+    recorder.record("cluster enrollment-token list", "");
     let pachd = TestPachd::start(12).await;
-    recorder.record("fleet enroll", &format!("lab --cluster={} --yes", pachd.address));
+    recorder.record("cluster create", &format!("lab --cluster={} --yes", pachd.address));
     let (mut command, home) = (muster(), recorder.cli.home());
     command.current_dir(home.join("muster-lab")).args(["agent", "--listen=127.0.0.1:0"]);
     command.args(["--credentials=credentials.json", "--cluster", &pachd.address]);
     let _agent = Process::spawn("agent", &mut command, &home.join("agent.log"));
     let policy = "p --all --principal=user:ann@x.example --role=repoReader --project=lab --yes";
-    recorder.record("fleet policy set", policy);
-    recorder.record("fleet policy set", &format!("{policy} --description=changed"));
-    recorder.record_with("fleet describe", "lab", &["/management/drift/0"]);
-    recorder.record("fleet policy update", "p --description=updated --yes");
-    recorder.record("fleet policy list", "");
-    recorder.record("fleet policy describe", "p");
-    recorder.record("fleet policy confirm", "--yes");
-    recorder.record("fleet rotate-secrets", "lab --wait=0s");
-    recorder.record("fleet ca announce", "--public --wait=0s");
-    recorder.record("fleet ca cancel", "--wait=0s");
-    recorder.record("fleet ca announce", "--public --wait=0s");
-    recorder.record("fleet ca status", "");
-    recorder.record("fleet ca finish", "--wait=0s");
-    recorder.record("auth lock", "ann@x.example --wait=0s");
-    recorder.record("auth describe-lock", "ann@x.example --wait=0s");
-    recorder.record("auth list-locks", "");
-    recorder.record("fleet access", "ann@x.example");
-    recorder.record("fleet access", "--all");
-    recorder.record("auth unlock", "ann@x.example --wait=0s");
-    recorder.record("fleet policy remove", "p --yes");
+    recorder.record("policy create", policy);
+    recorder.record("policy create", &format!("{policy} --description=changed"));
+    recorder.record_with("cluster describe", "lab", &["/management/drift/0"]);
+    recorder.record("policy update", "p --description=updated --yes");
+    recorder.record("policy list", "");
+    recorder.record("policy describe", "p");
+    recorder.record("policy confirm", "--yes");
+    recorder.record("cluster rotate-secrets", "lab --wait=0s");
+    recorder.record("cluster ca announce", "--public --wait=0s");
+    recorder.record("cluster ca cancel", "--wait=0s");
+    recorder.record("cluster ca announce", "--public --wait=0s");
+    recorder.record("cluster ca status", "");
+    recorder.record("cluster ca finish", "--wait=0s");
+    recorder.record("user lock", "ann@x.example --wait=0s");
+    recorder.record("user describe-lock", "ann@x.example --wait=0s");
+    recorder.record("user list-locks", "");
+    recorder.record("access list", "ann@x.example");
+    recorder.record("access list", "--all");
+    recorder.record("user unlock", "ann@x.example --wait=0s");
+    recorder.record("policy delete", "p --yes");
     let file =
         "clusters: {lab: {tier: test}}\nmaintenance: {over: {selector: a=b, end: 2020-01-01}}";
     fs::write(home.join("f.yaml"), file).unwrap();
     recorder.record("diff", "-f f.yaml");
     recorder.record("apply", "-f f.yaml");
-    recorder.record("fleet delete", "edge --yes");
+    recorder.record("cluster delete", "edge --yes");
 }
 
 fn record_membership(recorder: &mut Recorder, replicas: &mut Replicas) {
@@ -361,7 +360,7 @@ fn record_membership(recorder: &mut Recorder, replicas: &mut Replicas) {
     recorder.record("replica prefer", "eu");
     recorder.record("replica promote", "r1 --force --yes");
     recorder.record("replica list", "");
-    recorder.record("replica status", "");
+    recorder.record("replica describe", "");
     recorder.record("replica replace", "r1 r2 --force --yes");
     recorder.record("replica transfer-leader", "--to=r2");
     recorder.record("replica transfer-leader", "--to=r0");
@@ -407,68 +406,19 @@ fn restart_alone(replicas: &mut Replicas) {
     replicas.wait_replica_started(0);
 }
 
-/// A noun, a verb, and the original command, possibly with a flag.
-const VERBS: &[(&str, &str, &str)] = &[
-    ("cluster", "list", "fleet list"),
-    ("cluster", "describe", "fleet describe"),
-    ("cluster", "create", "fleet enroll"),
-    ("cluster", "update", "fleet set"),
-    ("cluster", "delete", "fleet delete"),
-    ("cluster", "label", "fleet label"),
-    ("cluster", "events", "fleet events"),
-    ("cluster", "report", "fleet report"),
-    ("cluster", "outage", "fleet outage"),
-    ("cluster", "enrollment-token", "fleet enrollment-token"),
-    ("cluster", "rotate-secrets", "fleet rotate-secrets"),
-    ("cluster", "ca", "fleet ca"),
-    ("policy", "list", "fleet policy list"),
-    ("policy", "describe", "fleet policy describe"),
-    ("policy", "create", "fleet policy set"),
-    ("policy", "update", "fleet policy update"),
-    ("policy", "delete", "fleet policy remove"),
-    ("policy", "confirm", "fleet policy confirm"),
-    ("access", "list", "fleet access"),
-    ("access", "describe", "fleet access"),
-    ("silence", "list", "fleet maintenance list"),
-    ("silence", "describe", "fleet maintenance describe"),
-    ("silence", "create", "fleet maintenance start"),
-    ("silence", "update", "fleet maintenance start"),
-    ("silence", "end", "fleet maintenance end"),
-    ("silence", "delete", "fleet maintenance end --delete"),
-    ("receiver", "list", "notification list"),
-    ("receiver", "describe", "notification describe"),
-    ("receiver", "create", "notification add"),
-    ("receiver", "update", "notification add --replace"),
-    ("receiver", "delete", "notification remove"),
-    ("receiver", "test", "notification test"),
-    ("receiver", "retry", "notification retry"),
-    ("connector", "list", "idp list-connector"),
-    ("connector", "describe", "idp get-connector"),
-    ("connector", "create", "idp create-connector"),
-    ("connector", "update", "idp update-connector"),
-    ("connector", "delete", "idp delete-connector"),
-    ("connector", "check", "idp check-connector"),
-    ("user", "lock", "auth lock"),
-    ("user", "unlock", "auth unlock"),
-    ("user", "list-locks", "auth list-locks"),
-    ("user", "describe-lock", "auth describe-lock"),
-    ("user", "session", "auth session"),
-    ("replica", "describe", "replica status"),
-    ("license", "describe", "license get-state"),
+/// Commands that print the format of another command.
+const SAME_FORMAT: [(&str, &str); 10] = [
+    ("access describe", "access list"),
+    ("silence update", "silence create"),
+    ("silence delete", "silence end"),
+    ("receiver update", "receiver create"),
+    ("connector list", "idp list-connector"),
+    ("connector describe", "idp get-connector"),
+    ("connector create", "idp create-connector"),
+    ("connector update", "idp update-connector"),
+    ("connector delete", "idp delete-connector"),
+    ("license describe", "license get-state"),
 ];
-
-/// A `NOUN VERB` spelling has the output of its original command.
-fn original_name(name: &str) -> String {
-    for (noun, verb, original) in VERBS {
-        if let Some(rest) = name.strip_prefix(&format!("{noun} {verb}"))
-            && (rest.is_empty() || rest.starts_with(' '))
-        {
-            let command = original.split(" --").next().unwrap();
-            return format!("{command}{rest}");
-        }
-    }
-    name.to_owned()
-}
 
 fn assert_all_commands_are_recorded(list: &List) {
     let is_json_flag = |flag: &clap::Arg| {
@@ -477,9 +427,9 @@ fn assert_all_commands_are_recorded(list: &List) {
     };
     let mut missing = Vec::new();
     for (name, _) in commands().iter().filter(|(_, it)| it.get_arguments().any(is_json_flag)) {
-        let name = &original_name(name.trim_start_matches("muster "));
-        let name = name.as_str();
-        let name = NOT_RUN.iter().find(|(it, _)| *it == name).map_or(name, |(_, other)| other);
+        let name = name.trim_start_matches("muster ");
+        let shared = NOT_RUN.iter().chain(&SAME_FORMAT).find(|(it, _)| *it == name);
+        let name = shared.map_or(name, |(_, other)| other);
         let is_recorded = list.items().any(|item| item.starts_with(&format!("{name} ")));
         if !is_recorded && !NOT_RECORDED.contains(&name) {
             missing.push(name.to_owned());

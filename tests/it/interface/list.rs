@@ -18,11 +18,11 @@ fn file(name: &str) -> PathBuf {
 }
 
 impl List {
-    pub(super) fn released(name: &str) -> List {
+    fn released(name: &str) -> List {
         List::parse(&fs::read_to_string(file(name)).unwrap())
     }
 
-    pub(super) fn parse(text: &str) -> List {
+    fn parse(text: &str) -> List {
         let mut list = List::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (item, properties) = line.split_once(": ").unwrap_or((line, ""));
@@ -35,16 +35,12 @@ impl List {
         self.0.entry(item.to_owned()).or_default().extend(properties.into_iter().map(Into::into));
     }
 
-    pub(super) fn add_item(&mut self, item: &str) {
-        self.0.entry(item.to_owned()).or_default();
-    }
-
     pub(super) fn items(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
     /// Describes each item and property of `released` that this list does not have.
-    pub(super) fn lacks(&self, released: &List) -> Vec<String> {
+    fn lacks(&self, released: &List) -> Vec<String> {
         let lacks = |(item, properties): (&String, &BTreeSet<String>)| {
             let Some(current) = self.0.get(item) else { return Some(format!("{item} is gone")) };
             let lost = words(properties.difference(current));

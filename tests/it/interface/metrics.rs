@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_base::runtime::telemetry::METRICS;
 use regex_lite::Regex;
 
-use super::list::{List, is_new_release};
 use super::sources::{SOURCES, captures};
 use crate::support::auth::start_with_auth;
 use crate::support::replicas::{Replicas, Setup};
@@ -54,19 +53,10 @@ impl Metrics {
             self.add(&groups[2], &groups[1], captures(r#""(\w+)" =>"#, [&arguments.collect()]));
         }
     }
-
-    /// All forms of a metric are one property, so that an additional label is a change too.
-    fn list(&self) -> List {
-        let mut list = List::default();
-        for (name, forms) in &self.0 {
-            list.add(name, [forms.iter().cloned().collect::<Vec<_>>().join("|")]);
-        }
-        list
-    }
 }
 
 #[tokio::test]
-async fn metrics_keep_their_labels() {
+async fn metrics_have_their_documented_types_and_labels() {
     let group = start_with_auth(2).await;
     group.client(0).heartbeat("localhost", "localhost", "2.11.6").await.unwrap();
     let with_tls = Replicas::start_with(1, Setup { api_tls: true, ..Setup::default() });
@@ -77,11 +67,8 @@ async fn metrics_keep_their_labels() {
     for text in SOURCES.iter().filter(|text| text.contains("muster_")) {
         metrics.read_source(text);
     }
-    // A removed metric is not in the table any more, so the test does not wait for it.
-    let released = List::released("metrics");
     let table = || METRICS.iter().flat_map(|(_, metrics)| *metrics);
-    let mut awaited: Vec<String> = table().map(|it| it.name.to_owned()).collect();
-    awaited.retain(|name| is_new_release() || released.items().any(|it| it == name));
+    let awaited: Vec<String> = table().map(|it| it.name.to_owned()).collect();
     wait::until_ok("all metrics", || {
         for scrape in [group.metrics(0), group.metrics(1), with_tls.metrics(0)] {
             metrics.read_scrape(&scrape);
@@ -96,27 +83,4 @@ async fn metrics_keep_their_labels() {
         metrics.add(metric.name, &format!("{:?}", metric.kind).to_lowercase(), labels);
         assert_eq!(metrics.0[metric.name].len(), 1, "{metric:?}: {:?}", metrics.0[metric.name]);
     }
-    metrics.list().assert_keeps("metrics", "Metrics with their type and all their labels.");
-}
-
-#[test]
-fn any_change_of_the_labels_is_incompatible() {
-    let released = List::parse("muster_a: gauge{}\nmuster_b_total: counter{lane,side}");
-    let lacks = |series: &str, labels: &str| {
-        let mut metrics = Metrics::default();
-        metrics.read_scrape(&format!("# TYPE muster_a gauge\n{series}\n"));
-        metrics.read_source(&format!("counter!(\"muster_b_total\", {labels}).increment(1);"));
-        metrics.list().lacks(&released)
-    };
-    let labels = r#""side" => side.label(), "lane" => lane"#;
-    assert_eq!(lacks("muster_a 1\n# TYPE muster_c gauge\nmuster_c 1", labels), [""; 0]);
-    assert_eq!(lacks("", labels), ["muster_a is gone"]);
-    assert_eq!(
-        lacks("muster_a 1\nmuster_a{region=\"eu\"} 0", labels),
-        ["muster_a has lost gauge{}; it has gauge{region}|gauge{}"]
-    );
-    assert_eq!(
-        lacks("muster_a 1", r#""side" => side"#),
-        ["muster_b_total has lost counter{lane,side}; it has counter{side}"]
-    );
 }

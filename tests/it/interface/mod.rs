@@ -1,10 +1,9 @@
-//! The released interface stays available. Each test derives one part of the interface from this
-//! build, and compares it with its list in `tests/released/interface/`.
+//! What programs rely on. The fields of the API and the keys of JSON output are compared with their
+//! lists in `tests/released/interface/`, and the metrics with their reference.
 
 pub(crate) mod command_line;
 mod json_output;
 mod list;
 mod metrics;
 mod protocol;
-mod routes;
 mod sources;

@@ -1,7 +1,5 @@
-//! RPCs, their messages, and the types of events.
+//! RPCs and their messages.
 
-use muster_log::FleetEventKind;
-use muster_state::events::kind_name;
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
@@ -61,18 +59,4 @@ fn rpcs_and_their_fields_stay() {
     let legend = "Fields with number and type, RPCs with request and response, and values of \
                   enums. [] is a list or a stream.";
     list.assert_keeps("rpcs", legend);
-}
-
-#[test]
-fn event_types_stay() {
-    let mut list = List::default();
-    let enums = files(muster_log::DESCRIPTORS).into_iter().flat_map(|file| file.enum_type);
-    let values = enums.filter(|it| it.name() == "FleetEventKind").flat_map(|it| it.value);
-    for value in values.filter(|value| value.number() != 0) {
-        list.add_item(&kind_name(FleetEventKind::try_from(value.number()).unwrap()));
-    }
-    list.assert_keeps(
-        "events",
-        "Types of events. Webhooks receive them with the prefix `muster.`.",
-    );
 }

@@ -50,16 +50,11 @@ const DAMAGES: [Damage; 8] = [
     ),
 ];
 
-/// Nobody can sign in to the clusters with a damaged OIDC client, so they count as down. Until an
-/// upgrade is finalized, they count as unprotected.
-fn down() -> &'static [&'static str] {
-    let has_timelines = crate::support::replicas::level_of_new_groups()
-        >= muster_state::level::Feature::Timelines.level();
-    if has_timelines { &["client.secret", "client.redirect"] } else { &[] }
-}
+/// Nobody can sign in to the clusters with a damaged OIDC client, so they count as down.
+const DOWN: [&str; 2] = ["client.secret", "client.redirect"];
 
 fn wait_unprotected(admin: &Administrator, id: &str, text: &str) {
-    let problem = if down().contains(&id) { "down: OIDC client" } else { "unprotected" };
+    let problem = if DOWN.contains(&id) { "down: OIDC client" } else { "unprotected" };
     wait::until(&format!("an incident of {id} with {text:?}"), || {
         let listed = admin.json(&format!("incident list --cluster {id}"));
         let mut incidents = listed["incidents"].as_array()?.iter();
@@ -80,9 +75,9 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     for (id, ..) in DAMAGES {
         clusters.push(admin.manage(id, 11, "").await);
     }
-    admin.run("auth lock ann@x.example --wait 0s");
+    admin.run("user lock ann@x.example --wait 0s");
     let confirmed = |count: usize| {
-        admin.wait_json("auth describe-lock ann@x.example --wait 0s", "/confirmed", count);
+        admin.wait_json("user describe-lock ann@x.example --wait 0s", "/confirmed", count);
     };
     confirmed(DAMAGES.len());
     // Agents apply policies after the license, which would otherwise undo a damage.
@@ -97,7 +92,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     for (id, _, text, locks_hold) in DAMAGES {
         wait_unprotected(&admin, id, text);
         admin.wait_json(&format!("cluster describe {id}"), "/management/locks_applied", locks_hold);
-        let remedy = if down().contains(&id) {
+        let remedy = if DOWN.contains(&id) {
             "which repairs the OIDC client"
         } else {
             use muster_state::fleet::health::conditions::{named, remedy};
@@ -112,7 +107,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         });
     }
     confirmed(5);
-    let unprotected = DAMAGES.len() - down().len();
+    let unprotected = DAMAGES.len() - DOWN.len();
     assert!(admin.run("status").out.contains(&format!("{unprotected} clusters are UNPROTECTED")));
     assert!(admin.ok("cluster describe auth").contains("all (not in force)"));
     // Muster itself is healthy, and would come before `login` and `token` by its ID.

@@ -242,18 +242,17 @@ async fn durations_count_from_the_answer() {
     let admin = with_clusters(&[]).await;
     let now = || server_seconds(&admin);
     for (command, query, pointer) in [
-        ("set a b --mute", "describe a", "/muted_until"),
-        ("maintenance start own a b", "maintenance list", "/single_clusters/0/end"),
-        ("maintenance start all -l team!=hr", "maintenance list", "/maintenance/0/end"),
+        ("cluster update a b --mute", "cluster describe a", "/muted_until"),
+        ("silence create own a b", "silence list", "/single_clusters/0/end"),
+        ("silence create all -l team!=hr", "silence list", "/maintenance/0/end"),
     ] {
         let mut answered = 0;
-        // Scripts of earlier releases use this spelling.
-        at_terminal(&admin.cli, &format!("fleet {command} --for 1h"), || {
+        at_terminal(&admin.cli, &format!("{command} --for 1h"), || {
             let asked = now();
             answered = wait::until("the next second", || Some(now()).filter(|time| *time > asked));
             "y"
         });
-        let found = admin.json(&format!("fleet {query}"));
+        let found = admin.json(query);
         assert!(found.pointer(pointer).map(seconds) >= Some(answered + 3600), "{command}: {found}");
     }
 }

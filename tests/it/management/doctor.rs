@@ -111,7 +111,10 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.apply_remedy("losses", &[("NAME", "all"), ("URL", &receiver.url)], "");
     admin.wait_json("doctor --ignore tls,voters,backups,watchdog", "/ready", true);
     assert!(admin.ok("doctor --ignore tls,voters,backups,of-a-later-release").contains("ADVICE"));
-    admin.fails("doctor --ignore tls,voters,backups,matches --strict", 7, "findings in 1 of");
+    assert_eq!(admin.json("doctor --ignore tls,voters,backups")["ready"], true);
+    let strict = "doctor --ignore tls,voters,backups,matches --strict";
+    admin.fails(strict, 7, "findings in 1 of");
+    assert_eq!(admin.json(strict)["ready"], false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -223,6 +226,6 @@ async fn emergency_access_is_visible() {
     admin.ok("replica list");
 
     admin.ok("auth set enterprise clusterAdmin user:ann@x.example");
-    admin.run("auth lock ann@x.example");
+    admin.run("user lock ann@x.example");
     assert!(admin.run("doctor").out.contains("All known administrators are locked"));
 }

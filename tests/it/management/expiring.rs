@@ -82,7 +82,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
     );
     assert!(!Browser::default().get(&page).await.body.contains("Nightly"));
 
-    admin.run("auth lock deploy@jobs.muster.invalid");
+    admin.run("user lock deploy@jobs.muster.invalid");
     job.fails(&["cluster", "list"]);
     assert!(job.fails(&token("a")).contains("locked"));
 

@@ -1,4 +1,4 @@
-//! `muster auth lock` and its related commands, with clusters in each state.
+//! `muster user lock` and its related commands, with clusters in each state.
 
 use expect_test::expect;
 use muster_agent::ROBOT;
@@ -34,20 +34,20 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         admin.ok("cluster describe broken").contains("but its agent reports").then_some(())
     });
 
-    admin.fails("auth lock pach:root", 2, "it must be an e-mail address");
-    admin.fails(&format!("auth describe-lock {MOCK_EMAIL}"), 1, "this user has no lock");
+    admin.fails("user lock pach:root", 2, "it must be an e-mail address");
+    admin.fails(&format!("user describe-lock {MOCK_EMAIL}"), 1, "this user has no lock");
     admin.with_roles("licenseAdmin", || {
-        admin.fails(&format!("auth lock {MOCK_EMAIL}"), 1, "not authorized");
+        admin.fails(&format!("user lock {MOCK_EMAIL}"), 1, "not authorized");
     });
-    let lock = "auth lock KILGORE@kilgore.trout --reason left --wait 0s";
+    let lock = "user lock KILGORE@kilgore.trout --reason left --wait 0s";
     admin.fails(lock, 7, "user:kilgore@kilgore.trout is locked");
-    let describe = format!("auth describe-lock {MOCK_EMAIL}");
+    let describe = format!("user describe-lock {MOCK_EMAIL}");
     admin.wait_json(&format!("{describe} --wait 0s"), "/confirmed", 1);
     assert_eq!((valid(), up.is_valid(&of_bob)), ([false, true, true], true));
     assert_eq!(sign_in(&admin.replicas, &query).await.status, 403);
     assert!(admin.run("status").out.contains("locks are not confirmed"));
     let counts = "1 confirmed, 1 pending, 1 unreachable, 1 unmanaged  left";
-    assert!(admin.ok("auth list-locks").contains(counts));
+    assert!(admin.ok("user list-locks").contains(counts));
     assert_eq!(admin.json(&format!("access list {MOCK_EMAIL}"))["lock"]["reason"], "left");
     let mut transcript = admin.transcript();
     transcript.run(&format!("{describe} --wait 0s"));
@@ -58,7 +58,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     assert_eq!(valid(), [false; 3]);
     transcript.run(&describe);
     expect![[r#"
-        $ auth describe-lock kilgore@kilgore.trout --wait 0s
+        $ user describe-lock kilgore@kilgore.trout --wait 0s
         user:                  user:kilgore@kilgore.trout
         locked by:             pach:root
         reason:                left
@@ -77,7 +77,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         2|   try:   muster user describe-lock user:kilgore@kilgore.trout
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each unmanaged cluster
         exit 7
-        $ auth describe-lock kilgore@kilgore.trout
+        $ user describe-lock kilgore@kilgore.trout
         user:                  user:kilgore@kilgore.trout
         locked by:             pach:root
         reason:                left
@@ -102,16 +102,16 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     let late = up.sign_in(MOCK_EMAIL, &[]);
     wait::until("the repeated revocation", || (!up.is_valid(&late)).then_some(()));
 
-    admin.ok(&format!("auth unlock {MOCK_EMAIL}"));
+    admin.ok(&format!("user unlock {MOCK_EMAIL}"));
     assert!(sign_in(&admin.replicas, &query).await.location.contains("code="));
     let unlocked = up.sign_in(MOCK_EMAIL, &[]);
-    assert_eq!(admin.json("auth list-locks")["locks"], json!([]));
-    assert!(admin.ok("auth list-locks --all").contains("unlocked"));
-    assert!(admin.ok(&format!("auth unlock {MOCK_EMAIL}")).ends_with("is not locked\n"));
+    assert_eq!(admin.json("user list-locks")["locks"], json!([]));
+    assert!(admin.ok("user list-locks --all").contains("unlocked"));
+    assert!(admin.ok(&format!("user unlock {MOCK_EMAIL}")).ends_with("is not locked\n"));
 
     admin.ok("snapshot save saved.snap");
     // The command returns only after the revocation.
-    admin.fails("auth lock bob@x.example --ignore-unmanaged", 0, "check the spelling");
+    admin.fails("user lock bob@x.example --ignore-unmanaged", 0, "check the spelling");
     assert_eq!((up.is_valid(&of_bob), up.is_valid(&unlocked)), (false, true));
     restore_loses_a_lock(&mut admin);
 }
@@ -119,13 +119,13 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
 /// The snapshot is from before the lock of Bob.
 fn restore_loses_a_lock(admin: &mut Administrator) {
     admin.restore("saved.snap");
-    admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
-    admin.fails("auth list-locks", 0, "a restore has lost the locks of user:bob@x.example");
+    admin.wait_json("user list-locks", "/lost", json!(["user:bob@x.example"]));
+    admin.fails("user list-locks", 0, "a restore has lost the locks of user:bob@x.example");
     assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
     let plan = admin.ok("policy confirm --dry-run");
     assert!(plan.contains("replace the newer ones in") && !plan.contains("try:"), "{plan}");
-    admin.run("auth lock bob@x.example --wait 0s");
-    assert_eq!(admin.json("auth list-locks")["lost"], json!([]));
+    admin.run("user lock bob@x.example --wait 0s");
+    assert_eq!(admin.json("user list-locks")["lost"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,12 +142,12 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     let old_disk = admin.replicas.copy_data_folder(0, "old");
     admin.ok(&format!("{set_policy} repoReader"));
     wait_roles(&["repoReader"]);
-    admin.ok("auth lock bob@x.example");
+    admin.ok("user lock bob@x.example");
 
     admin.replicas.kill(0);
     admin.replicas.set_data_folder(0, old_disk);
     admin.replicas.restart(0);
-    admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
+    admin.wait_json("user list-locks", "/lost", json!(["user:bob@x.example"]));
     wait::until("the incident", || admin.ok("incident list -o json").find("the agent of a shows"));
     assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
 

@@ -179,11 +179,11 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     let admin = with_clusters(&[]).await;
     admin.ok("cluster label a team=hr");
     let effects = |line: &str| admin.json(&format!("silence {line}"))["effects"].clone();
-    let of_window = [effects("start work -l team=hr --for 1h"), effects("end work")];
-    assert_eq!(effects("start work a --for 1h"), of_window[0]);
+    let of_window = [effects("create work -l team=hr --for 1h"), effects("end work")];
+    assert_eq!(effects("create work a --for 1h"), of_window[0]);
     assert!(admin.json("silence list")["single_clusters"][0]["start"].is_string());
-    assert_eq!(effects("start work a --for 9h"), of_window[0], "an extension hides more");
-    assert_eq!(effects("start work a --for 2h")[0]["kind"], "maintenance_shortens");
+    assert_eq!(effects("create work a --for 9h"), of_window[0], "an extension hides more");
+    assert_eq!(effects("create work a --for 2h")[0]["kind"], "maintenance_shortens");
     admin.ok("silence create wide -l team --for 1h");
     let plan = admin.ok("silence end --cluster a --dry-run");
     assert!(plan.contains("a stays in the silence \"wide\""), "{plan}");

@@ -28,7 +28,7 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     let token = pachd.state().issue_token("robot:ci");
     admin.ok("access list --all --refresh");
 
-    let lock = admin.run("auth lock ANN@x.example");
+    let lock = admin.run("user lock ANN@x.example");
     assert!(lock.err.contains("repoOwner on repo default/images in a"), "{lock:?}");
     let csv = admin.ok(CSV);
     assert_eq!(
@@ -86,7 +86,7 @@ async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
         {
             admin.ok(allowed);
         }
-        admin.fails("auth lock ann@x.example", 1, "not authorized");
+        admin.fails("user lock ann@x.example", 1, "not authorized");
     });
 
     for number in 12_000..40_000 {
@@ -144,7 +144,7 @@ async fn following_a_directory_signs_out_users_without_an_account() {
         "connector",
         &format!("{{id: company, name: Company, type: oidc, config: {config}}}"),
     );
-    let preview = admin.run("idp check-connector --config connector");
+    let preview = admin.run("connector check --config connector");
     assert!(preview.out.contains("ann@x.example"), "{preview:?}");
     assert!(pachd.state().tokens.contains_key(&user));
 
@@ -152,5 +152,5 @@ async fn following_a_directory_signs_out_users_without_an_account() {
     wait::until("the sign-out", || (!pachd.state().tokens.contains_key(&user)).then_some(()));
     assert!(pachd.state().tokens.contains_key(&robot));
     assert!(admin.ok("audit list").contains("1 without an account: user:ann@x.example"));
-    assert!(!admin.ok("auth list-locks").contains("user:"));
+    assert!(!admin.ok("user list-locks").contains("user:"));
 }

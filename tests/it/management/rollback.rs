@@ -55,7 +55,7 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     restart(&mut admin, current, &[2]);
     drop(agent);
     let agent = start_agent(&admin, current, &pachd);
-    admin.ok("auth lock ann@x.example --wait 60s");
+    admin.ok("user lock ann@x.example --wait 60s");
     admin.ok("license add-cluster --id new --address grpc://new.example:30650");
     admin.ok("policy create guest --all --principal user:guest@x --role repoReader --for 1h --yes");
     let has_role = || !pachd.roles("", "user:guest@x").is_empty();
@@ -68,7 +68,7 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     let _agent = start_agent(&admin, &previous, &pachd);
     wait_feature_level(&admin.replicas, PREVIOUS.feature_level).await;
     assert_eq!(admin.listed(""), ["a", "new"]);
-    assert!(admin.ok("auth list-locks").contains("ann@x.example"));
+    assert!(admin.ok("user list-locks").contains("ann@x.example"));
     admin.ok("policy delete guest --yes");
     wait::until("the previous agent to remove the role", || (!has_role()).then_some(()));
 

@@ -206,17 +206,15 @@ async fn lists_are_narrowed_to_the_selected_clusters() {
         assert_eq!(found, subjects, "{flags}");
     }
 
-    assert_eq!(admin.json("cluster update --cluster a,b --tier dev --yes")["clusters"], 2);
-    admin.ok("cluster delete --cluster c --yes");
+    assert_eq!(admin.json("cluster update a,b --tier dev --yes")["clusters"], 2);
+    admin.ok("cluster delete c --yes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
     let admin = fleet_in_two_regions().await;
     assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a\nb\n");
-    for command in
-        ["cluster label --cluster a,b new=yes", "silence create two --cluster a,b --for 1h"]
-    {
+    for command in ["cluster label a b new=yes", "silence create two --cluster a,b --for 1h"] {
         assert_eq!(admin.json(&format!("{command} --yes"))["clusters"], 2, "{command}");
     }
     assert_eq!(admin.json("silence end two --cluster a,b --yes")["clusters"], 2);
@@ -229,9 +227,7 @@ async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
     admin.ok("license add-cluster --id a,b --address grpc://127.0.0.1:1");
 
     assert_eq!(admin.ok("cluster list --cluster a,b -o name"), "a,b\n");
-    for command in
-        ["cluster label --cluster a,b old=yes", "silence create s --cluster a,b --for 1h"]
-    {
+    for command in ["cluster label a,b old=yes", "silence create s --cluster a,b --for 1h"] {
         assert_eq!(admin.json(command)["ids"], serde_json::json!(["a,b"]), "{command}");
     }
     assert_eq!(admin.json("silence end s --cluster a,b")["clusters"], 1);

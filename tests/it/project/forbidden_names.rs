@@ -73,6 +73,24 @@ fn modules_do_not_use_forbidden_names() {
 }
 
 #[test]
+fn only_the_state_knows_features_up_to_the_floor() {
+    let levels = read(&root().join("src/state/level.rs"));
+    let newer = levels.split(&format!("// Level {}\n", muster_state::level::FLOOR + 1)).nth(1);
+    let newer = newer.and_then(|text| text.split("\n}").next()).unwrap_or_default();
+    let usage = regex_lite::Regex::new(r"\bFeature::(\w+)").unwrap();
+
+    let mut found = Vec::new();
+    for file in checked_files().iter().filter(|file| !file.starts_with(root().join("src/state"))) {
+        for name in usage.captures_iter(&read(file)) {
+            if !newer.contains(&format!("    {},", &name[1])) {
+                found.push(format!("{}: {}", file.display(), &name[0]));
+            }
+        }
+    }
+    assert!(found.is_empty(), "every serving replica has these features:\n{}", found.join("\n"));
+}
+
+#[test]
 fn a_forbidden_name_is_found_in_the_state_machine_and_the_core() {
     for (file, function) in
         [("src/state/lib.rs", "pub fn apply("), ("cluster/src/core/mod.rs", "pub fn step(")]

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
-use muster_base::net::failover::DISCOVER;
+use muster_base::net::failover::{DISCOVER, Discovery};
 use prost::Message;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -18,10 +18,11 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
+use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic::transport::Server;
 
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 9] = [
     "admin_v2.API",
     "auth_v2.API",
     "identity_v2.API",
@@ -29,6 +30,8 @@ const SERVICES: [&str; 7] = [
     "pps_v2.API",
     "enterprise_v2.API",
     "versionpb_v2.API",
+    "muster.v1.Replica",
+    "muster.v1.Membership",
 ];
 
 /// A method, `package.API/Name`, and its response.
@@ -70,6 +73,7 @@ pub(crate) struct MockPachd {
     pub(crate) address: String,
     calls: RecordedRequests,
     database: Arc<Mutex<Database>>,
+    discovery: Arc<Mutex<Option<Discovery>>>,
 }
 
 #[derive(Clone)]
@@ -77,12 +81,13 @@ struct MockService<const N: usize> {
     handler: Handler,
     calls: RecordedRequests,
     database: Arc<Mutex<Database>>,
+    discovery: Arc<Mutex<Option<Discovery>>>,
 }
 
 impl MockService<0> {
     fn other<const N: usize>(&self) -> MockService<N> {
-        let MockService { handler, calls, database } = self.clone();
-        MockService { handler, calls, database }
+        let MockService { handler, calls, database, discovery } = self.clone();
+        MockService { handler, calls, database, discovery }
     }
 }
 
@@ -114,10 +119,12 @@ impl MockPachd {
         let address = format!("grpc://{}", listener.local_addr().unwrap());
         let calls = RecordedRequests::default();
         let database = Arc::default();
+        let discovery = Arc::default();
         let first = MockService::<0> {
             handler,
             calls: Arc::clone(&calls),
             database: Arc::clone(&database),
+            discovery: Arc::clone(&discovery),
         };
         let server = Server::builder()
             .add_service(first.other::<1>())
@@ -126,9 +133,16 @@ impl MockPachd {
             .add_service(first.other::<4>())
             .add_service(first.other::<5>())
             .add_service(first.other::<6>())
+            .add_service(first.other::<7>())
+            .add_service(first.other::<8>())
             .add_service(first);
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-        MockPachd { address, calls, database }
+        MockPachd { address, calls, database, discovery }
+    }
+
+    /// Makes it look like a replica of Muster.
+    pub(crate) fn set_discovery(&self, discovery: Discovery) {
+        *self.discovery.lock().unwrap() = Some(discovery);
     }
 
     pub(crate) fn set_database(&self, database: Database) {
@@ -164,6 +178,10 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
         let token = token.unwrap_or(ANONYMOUS).to_owned();
         // It precedes every command, and is no part of what pachctl would send.
         let is_discovery = request.headers().contains_key(DISCOVER) && token == ANONYMOUS;
+        let mut metadata = MetadataMap::new();
+        if let Some(discovery) = &*self.discovery.lock().unwrap() {
+            discovery.insert_into(&mut metadata);
+        }
         let handler = Arc::clone(&self.handler);
         let calls = Arc::clone(&self.calls);
         let database =
@@ -182,7 +200,10 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
                 Database::Hangs => std::future::pending().await,
             };
             Ok(found.map_or_else(Status::into_http, |message| {
-                grpc_response(if is_stream { message } else { stream([message.to_vec()]) })
+                let frames = if is_stream { message } else { stream([message.to_vec()]) };
+                let mut response = grpc_response(frames);
+                response.headers_mut().extend(metadata.into_headers());
+                response
             }))
         })
     }

@@ -365,6 +365,32 @@ fn formats_are_raised_once_every_voter_supports_them() {
 }
 
 #[test]
+fn a_majority_raises_the_format_to_the_floor_unless_an_older_voter_runs() {
+    let mut group = group_of(3);
+    let state = |group: &TestGroup, id| group.record(ReplicaId(id)).formats.state;
+    group.elect();
+    group.write(ReplicaId(1), "old");
+    group.upgrade(ReplicaId(1), 3);
+    group.upgrade(ReplicaId(2), 3);
+    group.elect();
+    for _ in 0..60 {
+        group.tick();
+    }
+    assert_eq!([1, 2, 3].map(|id| state(&group, id)), [1; 3], "the older voter still runs");
+
+    group.crash(ReplicaId(3));
+    group.until("the floor", |group| [1, 2].iter().all(|id| state(group, *id) == 2));
+    for _ in 0..60 {
+        group.tick();
+    }
+    assert_eq!([1, 2].map(|id| state(&group, id)), [2; 2], "the newest format needs all voters");
+
+    group.upgrade(ReplicaId(3), 3);
+    group.until("the newest format", |group| [1, 2, 3].iter().all(|id| state(group, *id) == 3));
+    group.until_equal();
+}
+
+#[test]
 fn only_members_may_propose() {
     let mut group = group_of(3);
     let leader = group.elect();

@@ -33,6 +33,7 @@ fn single_core(voters: &[u64]) -> Core {
         initial_voters: voters.iter().copied().map(member).collect(),
         members: voters.iter().copied().map(member).collect(),
         state_format: 1,
+        state_floor: 1,
         loaded_state_format: 1,
         defers_upgrade: false,
         seed: 1,

@@ -132,21 +132,6 @@ fn responses_after_a_pause_do_not_change_the_timeouts() {
 }
 
 #[test]
-fn a_leader_that_does_not_know_pings_is_not_taken_for_deaf() {
-    // Without placements, no replica sends pings, so the follower never gets a response.
-    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
-    let leader = group.elect();
-    let follower = group.follower();
-    let contact = |group: &TestGroup| group.replicas[&follower].core.contact_with(leader);
-    run(&mut group, 100);
-    assert_eq!(contact(&group), None);
-
-    let ping = PeerMessage::payload(Kind::Ping(group.now));
-    group.step(follower, vec![Input::Received { from: leader, payload: ping }]);
-    assert_eq!(contact(&group), Some(Contact::OnlyInbound));
-}
-
-#[test]
 fn a_lost_region_is_replaced_by_one_election_and_keeps_the_timeouts() {
     let mut group = group(&["eu", "eu", "us", "us", "ap"], NO_SNAPSHOTS);
     prefer(&mut group, &["eu", "us"], 0);

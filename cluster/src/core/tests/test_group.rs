@@ -201,6 +201,8 @@ impl TestGroup {
             initial_voters: self.voters.iter().map(|id| member(id.0)).collect(),
             members: self.disks.keys().map(|id| member(id.0)).collect(),
             state_format: self.formats.get(&me).copied().unwrap_or(1),
+            // Like a release, a replica serves at its own format and at the previous one.
+            state_floor: self.formats.get(&me).map_or(1, |format| format - 1),
             loaded_state_format: 1,
             defers_upgrade: false,
             seed: 42,

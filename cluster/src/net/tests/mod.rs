@@ -418,11 +418,9 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
         incarnation: 1,
         decompresses: true,
         reads_progress: true,
-        acknowledges: false,
+        acknowledges: true,
     };
     assert_eq!(welcome, expected);
-    let older = Hello { incarnation: 4, ..sound };
-    assert_eq!(rejection_reason(&members[1], &older, None).await, Reason::OldIncarnation);
 }
 
 #[tokio::test]

@@ -106,23 +106,3 @@ async fn a_peer_that_pauses_keeps_its_connections_and_loses_no_message() {
     sleep(PROBE_AFTER).await;
     assert_eq!(disconnections(&a), 0);
 }
-
-#[tokio::test]
-async fn a_dialler_of_an_older_release_gets_no_acknowledgement() {
-    let (one, two) = (listener().await, listener().await);
-    let members = [member(1, "a", &one), member(2, "b", &two)];
-    let b = ReplicaOptions::new(2, None).start(two, &members);
-
-    let mut channel = dial(&members[1], None).await;
-    let welcome: Welcome =
-        connection::request(&mut channel, FrameKind::Hello, &hello_of_a(), FrameKind::Welcome)
-            .await
-            .unwrap();
-    assert!(!welcome.acknowledges);
-    connection::send(&mut channel, FrameKind::Message, &"text".to_owned()).await.unwrap();
-    until("the message", || b.events.payloads(Lane::Control).len() == 1).await;
-
-    b.peers.close().await;
-    assert!(channel.read_buffer().is_empty());
-    assert_eq!(channel.get_mut().read(&mut [0]).await.unwrap(), 0);
-}

@@ -16,7 +16,6 @@ use muster_pachyderm::auth_v2::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::auth::user_name::UserName;
-use muster_state::level::Feature;
 use muster_state::limits;
 use muster_state::secret::token_digest;
 use muster_system::saturating_cast;
@@ -118,10 +117,9 @@ impl AuthService {
     ) -> Result<Response<RevokeAuthTokensForUserResponse>, Status> {
         let subject = with_user_prefix(request.into_inner().username);
         let removed = self.server.session.send(call, RevokePrincipal(subject.clone())).await?;
-        let ends_grants = self.server.reader.with_local(|state| state.has(Feature::RevokedGrants));
         let number = number_message(removed.number);
-        let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
-        let is_unmatched = UserName::is_user(&subject) && number == 0 && refresh_tokens == Some(0);
+        let refresh_tokens = removed.refresh_tokens;
+        let is_unmatched = UserName::is_user(&subject) && number == 0 && refresh_tokens == 0;
         let unmatched =
             is_unmatched.then(|| "no stored token has this name: check the spelling".to_owned());
         let warnings = unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens));
@@ -167,26 +165,22 @@ impl AuthService {
 
 /// What the revocation of a principal's tokens has not ended. `refresh_tokens` is the number of
 /// revoked ones; none if the feature level does not revoke them.
-fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<String> {
+fn revocation_warning(subject: &str, refresh_tokens: u64) -> Option<String> {
     const CLUSTERS: &str = "tokens that Pachyderm clusters have issued stay valid: muster user lock revokes them in \
          all managed clusters";
     if !subject.contains(':') {
         return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());
     }
     UserName::is_user(subject).then(|| match refresh_tokens {
-        Some(1) => format!(
+        1 => format!(
             "also revoked 1 refresh token that an application held for this user, but {CLUSTERS}"
         ),
-        Some(count) => {
+        count => {
             format!(
                 "also revoked {count} refresh tokens that applications held for this user, but \
                  {CLUSTERS}"
             )
         }
-        None => format!(
-            "the refresh tokens that applications hold for this user stay valid: repeat this \
-             command when all replicas are upgraded; {CLUSTERS}"
-        ),
     })
 }
 
@@ -270,8 +264,7 @@ mod tests {
 
     #[test]
     fn a_revocation_during_an_upgrade_must_be_repeated() {
-        assert!(revocation_warning("user:a", None).unwrap().contains("repeat this command"));
-        assert_eq!(revocation_warning("robot:a", None), None);
+        assert_eq!(revocation_warning("robot:a", 0), None);
     }
 
     #[test]

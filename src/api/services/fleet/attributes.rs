@@ -8,15 +8,13 @@ use muster_replica::Call;
 use muster_replica::status::{id_without_spaces, partly_done, required};
 use muster_state::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use muster_state::fleet::attributes::Attributes;
-use muster_state::level::Feature;
-use muster_state::{LogTime, State, limits};
+use muster_state::{LogTime, limits};
 use muster_system::saturating_cast;
 use muster_text::shorten;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
 
 use super::query::Query;
-use super::require_incidents;
 use super::silences::warn_of_remaining;
 use crate::dry_run::DryRun;
 use crate::times::check_time;
@@ -35,11 +33,7 @@ pub(super) fn access_rule(request: &SetAttributesRequest) -> AccessRule {
 }
 
 /// The command without the IDs of the clusters.
-fn command(
-    request: &SetAttributesRequest,
-    state: &State,
-    now: LogTime,
-) -> Result<SetClusterAttributes, Status> {
+fn command(request: &SetAttributesRequest, now: LogTime) -> Result<SetClusterAttributes, Status> {
     let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
     let name = &request.maintenance_name;
     let reason = &request.maintenance_reason;
@@ -49,15 +43,11 @@ fn command(
             "the end of the maintenance is missing or in the past",
         ));
     }
-    if !reason.is_empty() {
-        require_incidents(state, "a reason for the maintenance of single clusters")?;
-    }
     let interval_ms =
         request.interval.as_ref().map(|it| milliseconds("interval", it)).transpose()?;
-    let muted_until = check_muting(request, state, now)?;
+    let muted_until = check_muting(request, now)?;
 
     let labels = request.set_labels.iter();
-    let filter = if state.has(Feature::AttributedAudit) { request.filter.as_ref() } else { None };
     Ok(SetClusterAttributes {
         clusters: Vec::new(),
         region: request.region.clone(),
@@ -66,22 +56,17 @@ fn command(
         remove_labels: request.remove_labels.clone(),
         interval_ms,
         maintenance_until_us: until.map(LogTime::as_micros),
-        // Clients always send a name, so a group that cannot store the name ignores it.
-        maintenance_name: if state.has(Feature::Incidents) { name.clone() } else { String::new() },
+        maintenance_name: name.clone(),
         maintenance_reason: reason.clone(),
         muted: request.muted,
-        filter: filter.map(describe_filter).unwrap_or_default(),
+        filter: request.filter.as_ref().map(describe_filter).unwrap_or_default(),
         muted_until_us: muted_until.as_micros(),
         mute_reason: request.mute_reason.clone(),
     })
 }
 
 /// Returns the end of the muting.
-fn check_muting(
-    request: &SetAttributesRequest,
-    state: &State,
-    now: LogTime,
-) -> Result<LogTime, Status> {
+fn check_muting(request: &SetAttributesRequest, now: LogTime) -> Result<LogTime, Status> {
     let end = log_time("muted_until", request.muted_until.as_ref())?;
     if end.is_none() && request.mute_reason.is_empty() {
         return Ok(LogTime::NEVER);
@@ -89,7 +74,6 @@ fn check_muting(
     if request.muted != Some(true) {
         return Err(Status::invalid_argument("muted_until and mute_reason require muted"));
     }
-    require_incidents(state, "muting with an end time or a reason")?;
     if end.is_some_and(|end| end <= now) {
         return Err(Status::invalid_argument("the end time of the mute is in the past"));
     }
@@ -130,7 +114,7 @@ pub(crate) fn rehearse(
 ) -> Result<Change, Status> {
     let state = &run.after;
     let now = run.now;
-    let command = command(request, state, now)?;
+    let command = command(request, now)?;
     let query = Query::new(request.filter.as_ref(), "")?;
     if query.is_unrestricted() {
         return Err(required("SetAttributesRequest", "filter"));

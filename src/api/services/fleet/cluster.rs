@@ -10,7 +10,6 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::tiers::{PRODUCTION, loss_severity};
-use muster_state::level::Feature;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
@@ -38,7 +37,7 @@ pub(crate) fn fleet_cluster(
     let monitoring = state.monitoring();
     let evaluator = state.evaluator();
     let absence = evaluator.absence(cluster);
-    let was_seen = cluster.has_sent_heartbeat() && state.has(Feature::FleetMonitoring);
+    let was_seen = cluster.has_sent_heartbeat();
     let counted = if was_seen { absence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
     let missed = counted.max(missed_at_least(cluster.health.status));

@@ -6,7 +6,6 @@ use muster_proto::v1::{self, FleetCluster, LivenessCount};
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::health::timeline::Liveness;
-use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use muster_views::urgency::{self, ListPart, OutagePhase};
 
@@ -86,11 +85,7 @@ enum Stage {
 impl<'a> Category<'a> {
     fn of(state: &State, cluster: &'a Cluster, now: LogTime) -> Category<'a> {
         let evaluator = state.evaluator();
-        let liveness = if state.has(Feature::Timelines) {
-            evaluated_liveness(cluster)
-        } else {
-            liveness_message(cluster, evaluator.liveness(cluster, now))
-        };
+        let liveness = evaluated_liveness(cluster);
 
         let stage = if outage_phase(cluster, liveness) == OutagePhase::Recovered {
             Stage::Recovered

@@ -21,10 +21,9 @@ use muster_proto::v1::{
     SilenceResult, StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest,
     SummaryResponse, WatchRequest, WatchResponse, fleet_server,
 };
+use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
-use muster_replica::{Call, StateRead};
-use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
@@ -85,7 +84,6 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<ReportResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        require_incidents(&state, "a report")?;
         let now = time(&state, self.server.now());
         let request = request.into_inner();
         let page = move |search: &_| report::page(search, &state, now, &request);
@@ -128,7 +126,6 @@ impl fleet_server::Fleet for FleetService {
         let request = request.into_inner();
         let state =
             self.admission.current_state_under(&call, attributes::access_rule(&request)).await?;
-        require_monitoring(&state)?;
         if let Some(response) = repetition::first_response(&mut call, &state, &request) {
             return Ok(Response::new(response));
         }
@@ -205,7 +202,7 @@ impl fleet_server::Fleet for FleetService {
         request: Request<DeclareOutageRequest>,
     ) -> Result<Response<DeclareOutageResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        self.monitored_state(&call).await?;
+        self.admission.current_state(&call).await?;
         let outage = request.into_inner().outage;
         let outage = outage.ok_or_else(|| required("DeclareOutageRequest", "outage"))?;
         let field = |name: &str, time: Option<&prost_types::Timestamp>| {
@@ -220,35 +217,6 @@ impl fleet_server::Fleet for FleetService {
         self.server.monitor.send(call, command).await?;
         Ok(Response::new(DeclareOutageResponse {}))
     }
-}
-
-impl FleetService {
-    /// The current state, if the caller may use the RPC and the group supports changes of the fleet.
-    async fn monitored_state(&self, call: &Call) -> Result<State, Status> {
-        let (state, _) = self.admission.current_state(call).await?;
-        require_monitoring(&state)?;
-        Ok(state)
-    }
-}
-
-/// Replicas of the previous release would not execute the commands.
-pub(crate) fn require_monitoring(state: &State) -> Result<(), Status> {
-    if state.has(Feature::FleetMonitoring) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(
-        "fleet monitoring is not available until all voters run this release: retry later",
-    ))
-}
-
-/// Replicas of the previous release store no downtimes, and fewer fields of a muting or maintenance.
-fn require_incidents(state: &State, what: &str) -> Result<(), Status> {
-    if state.has(Feature::Incidents) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{what} is not supported until all voters run this release: retry later"
-    )))
 }
 
 /// The time of a response: log time does not advance without writes, but ages grow.

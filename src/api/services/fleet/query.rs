@@ -427,7 +427,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
     let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
-    let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind));
+    let disruptions = search.scan(state.incidents().open()).filter(|it| kinds.contains(&it.kind));
 
     let (liveness_counts, troubled) = liveness::summarize(search, state, now);
     SummaryResponse {

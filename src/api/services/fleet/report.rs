@@ -6,7 +6,6 @@ use std::time::Duration;
 use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
 use muster_state::fleet::health::timeline::Timeline;
 use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_clusters};
-use muster_state::level::Feature;
 use muster_state::time::TICK;
 use muster_state::{LogTime, State};
 use muster_system::saturating_cast;
@@ -151,7 +150,7 @@ fn cluster_report(
     with_downtimes: bool,
 ) -> ClusterReport {
     let is_muster = cluster.is_own_registration(id);
-    let figures = if is_muster && state.has(Feature::YearOfHistory) {
+    let figures = if is_muster {
         muster_report(state, period, with_downtimes)
     } else {
         let period = period.start..deleted_at.map_or(period.end, |time| time.min(period.end));

@@ -35,9 +35,6 @@ impl IdentityService {
             .then(|| format!("client {} is not public, because it has a secret", client.id));
         let settings = client_settings::of_new_client(given, has_secret);
         let settings = settings.map_err(Status::invalid_argument)?;
-        if settings.is_some() {
-            self.upgraded_state(&call).await?;
-        }
         let client = self.store_new_client(call, client, None, settings).await?;
         Ok(with_warnings(CreateClientResponse { client: Some(client) }, warning))
     }
@@ -87,7 +84,6 @@ impl IdentityService {
         }
 
         if next != stored {
-            self.upgraded_state(&call).await?;
             let settings = Some(client_settings::check(next).map_err(Status::invalid_argument)?);
             let change = log::UpdateClient { id: request.id, settings, ..Default::default() };
             self.server.identity.send(call, change).await?;
@@ -101,7 +97,7 @@ impl IdentityService {
         request: RotateClientSecretRequest,
     ) -> RpcResult<RotateClientSecretResponse> {
         let RotateClientSecretRequest { id, secret, keep_seconds } = request;
-        let state = self.upgraded_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let client = find(&state, &id)?;
         if keep_seconds > KEEP_SECONDS_MAX {
             return Err(Status::invalid_argument(

@@ -14,7 +14,6 @@ use muster_pachyderm::identity_v2::{
 use muster_replica::Call;
 use muster_replica::status::required;
 use muster_state::State;
-use muster_state::level::Feature;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
@@ -32,9 +31,8 @@ impl IdentityService {
         call: Call,
         request: Request<CreateOidcClientRequest>,
     ) -> Result<CreateOidcClientResponse, Status> {
-        let (state, _) = self.admission.current_state(&call).await?;
-        let owner =
-            if state.has(Feature::CompletedActivations) { owner(request.metadata()) } else { None };
+        self.admission.current_state(&call).await?;
+        let owner = owner(request.metadata());
         let given = request.into_inner().client;
         let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
         let client = self.store_new_client(call, asked, owner, None).await?;

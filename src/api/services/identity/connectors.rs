@@ -11,12 +11,9 @@ use muster_pachyderm::identity_v2::{
     ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse,
 };
-use muster_replica::status::require_feature;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
-use muster_state::identity::connectors::is_for_jobs;
-use muster_state::level::Feature;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -39,7 +36,6 @@ impl IdentityService {
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
         require_effective_restrictions(&checked)?;
-        require_support(&state, &checked)?;
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, CreateConnector { connector }).await?;
         Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&state, &checked)))
@@ -70,7 +66,6 @@ impl IdentityService {
             }
         };
 
-        require_support(&state, &checked)?;
         if has_config {
             require_effective_restrictions(&checked)?;
         }
@@ -215,25 +210,6 @@ impl IdentityService {
 
 pub(super) fn require_effective_restrictions(checked: &CheckedConnector) -> Result<(), Status> {
     checked.require_effective_restrictions().map_err(|error| setup_error(&error))
-}
-
-/// An older replica would offer a connector for jobs on its sign-in page, and would let other connectors
-/// assert the addresses of jobs. It would also ask for no one-time code.
-fn require_support(state: &State, checked: &CheckedConnector) -> Result<(), Status> {
-    if is_for_jobs(&checked.record) {
-        require_feature(state, Feature::ExpiringAccess, "the type job")?;
-    }
-    require_totp_support(state, checked)
-}
-
-pub(super) fn require_totp_support(
-    state: &State,
-    checked: &CheckedConnector,
-) -> Result<(), Status> {
-    if checked.connector.requires_totp() {
-        require_feature(state, Feature::OneTimeCodes, "requireTOTP")?;
-    }
-    Ok(())
 }
 
 /// Warnings for the administrator about a connector and its combination with others.

@@ -24,9 +24,6 @@ use muster_pachyderm::identity_v2::{
     UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
 use muster_replica::Call;
-use muster_replica::status::require_feature;
-use muster_state::State;
-use muster_state::level::Feature;
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
@@ -52,13 +49,6 @@ impl IdentityService {
     /// The key that decrypts secrets.
     fn decryption_key(&self) -> Result<&DataKey, Status> {
         self.server.data_key().ok_or_else(|| undecryptable(SecretEncryptionError::NoKeyToDecrypt))
-    }
-
-    /// The current state, if all replicas support sessions and the settings of clients.
-    async fn upgraded_state(&self, call: &Call) -> Result<State, Status> {
-        let (state, _) = self.admission.current_state(call).await?;
-        require_feature(&state, Feature::SignInRecords, "this request")?;
-        Ok(state)
     }
 
     async fn delete_everything(

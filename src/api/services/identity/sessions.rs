@@ -7,13 +7,11 @@ use muster_proto::v1::{
     RevokeSessionsRequest, RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
 use muster_replica::Call;
-use muster_replica::status::require_feature;
 use muster_state::State;
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
-use muster_state::level::Feature;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
@@ -50,7 +48,7 @@ impl IdentityService {
         call: Call,
         request: RevokeSessionsRequest,
     ) -> RpcResult<RevokeSessionsResponse> {
-        self.upgraded_state(&call).await?;
+        self.admission.current_state(&call).await?;
         let command = log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
@@ -68,7 +66,6 @@ impl IdentityService {
         request: ResetTotpRequest,
     ) -> RpcResult<RevokeSessionsResponse> {
         let (state, _) = self.admission.current_state(&call).await?;
-        require_feature(&state, Feature::OneTimeCodes, "the reset of one-time codes")?;
         let name = UserName::without_prefix(request.user.trim());
         if name.is_empty() {
             return Err(Status::invalid_argument("the user is empty"));
@@ -88,7 +85,7 @@ impl IdentityService {
         request: UnlockPasswordRequest,
     ) -> RpcResult<UnlockPasswordResponse> {
         let UnlockPasswordRequest { name, connector } = request;
-        let state = self.upgraded_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let key = self.decryption_key()?;
         if name.trim().is_empty() {
             return Err(Status::invalid_argument("the login name is empty"));

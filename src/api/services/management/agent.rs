@@ -14,10 +14,8 @@ use muster_proto::v1::{
     SubmitAccessRequest, SubmitAccessResponse, SubmitSecretsRequest, SubmitSecretsResponse,
     SyncRequest, SyncResponse, agent_server,
 };
-use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError, NotDone};
 use muster_state::State;
-use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -145,9 +143,7 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitAccessResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitAccessRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&call, id, secret).await?;
-        require_feature(&state, Feature::AccessReports, "the access report")?;
-        drop(state);
+        self.authenticate(&call, id, secret).await?;
         let SubmitAccessRequest { id, secret, digest, index, is_last, facts } =
             request.into_inner();
         let _share = self.clusters.acquire(id.clone())?;
@@ -182,10 +178,7 @@ impl AgentService {
 
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
-        let state = match read.and_then(|state| {
-            require_feature(&state, Feature::CentralManagement, "the management of clusters")
-                .map(|()| state)
-        }) {
+        let state = match read {
             Ok(state) => state,
             Err(status) => {
                 attempt.finish(AttemptOutcome::NotChecked);
@@ -272,7 +265,7 @@ impl AgentService {
         Ok(response.revisions != Some(received) || is_other_group || wants_access)
     }
 
-    /// Whether the agent's times come from this group. Agents before 0.6.0 do not say.
+    /// Whether the agent's times come from this group.  A new agent names none.
     fn is_of_this_group(&self, request: &SyncRequest) -> bool {
         let group = &request.group;
         group.is_empty() || group.starts_with(&self.server.replica.group_id().to_string())

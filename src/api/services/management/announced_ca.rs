@@ -6,9 +6,7 @@ use muster_proto::v1::{
     AnnounceCaRequest, AnnounceCaResponse, ClusterCa, DescribeCaRequest, DescribeCaResponse,
 };
 use muster_replica::Call;
-use muster_replica::status::require_feature;
 use muster_state::State;
-use muster_state::level::Feature;
 use muster_state::management::conditions::ConditionOutcome;
 use muster_text::pem;
 use tonic::Status;
@@ -24,7 +22,6 @@ pub(super) async fn announce(
     state: State,
     request: AnnounceCaRequest,
 ) -> Result<AnnounceCaResponse, Status> {
-    require_feature(&state, Feature::AnnouncedCa, "announcing a CA")?;
     if request.finish && (request.public || !request.certificates.is_empty()) {
         return Err(Status::invalid_argument(
             "finish cannot be combined with certificates or public",

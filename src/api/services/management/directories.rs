@@ -15,7 +15,6 @@ use muster_proto::v1::{
     ListDirectoriesRequest, ListDirectoriesResponse, Removal, Removals,
 };
 use muster_replica::Call;
-use muster_replica::status::require_feature;
 use muster_state::directory::brake::Review;
 use muster_state::directory::coverage::{Gap, GapKind};
 use muster_state::directory::decisions::version;
@@ -23,7 +22,6 @@ use muster_state::directory::findings::{ends_access, is_absent, reason};
 use muster_state::directory::reason::{Reason, part_of};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
-use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -48,7 +46,6 @@ pub(super) async fn list(
     state: State,
     request: ListDirectoriesRequest,
 ) -> Result<ListDirectoriesResponse, Status> {
-    require_feature(&state, Feature::People, "this request")?;
     let is_one = !request.connector.is_empty();
     let followed = if is_one {
         service.server.followed_connector(&state, &request.connector).into_iter().collect()
@@ -236,10 +233,8 @@ pub(super) async fn decide(
     state: State,
     request: DecideRemovalsRequest,
 ) -> Result<DecideRemovalsResponse, Status> {
-    require_feature(&state, Feature::People, "this request")?;
     let mut reason = None;
     if !request.reason.is_empty() {
-        require_feature(&state, Feature::DirectoryCoverage, "this request")?;
         let named = Reason::named(&request.reason);
         reason = Some(named.ok_or_else(|| Status::invalid_argument("unknown removal reason"))?);
     }

@@ -17,10 +17,9 @@ use muster_proto::v1::{
     EnrollRequest, EnrollResponse, EnrollmentToken, ListEnrollmentTokensRequest,
     ListEnrollmentTokensResponse, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
 };
-use muster_replica::status::{require_feature, required};
+use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::command::access_rule;
-use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
 use muster_state::secret::{self, cluster_secret_digest, token_digest};
 use muster_state::{LogTime, State, limits, rpcs};
@@ -51,8 +50,7 @@ pub(super) async fn enroll(
         Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };
     let mut response = service.admission.dry_run(&call, &state, rehearse).await?;
-    response.signs_out_users =
-        state.has(Feature::ExactIdentities) && !server.followed_connectors(&state).is_empty();
+    response.signs_out_users = !server.followed_connectors(&state).is_empty();
 
     if is_dry_run {
         call.origin.set_plain_read();
@@ -75,9 +73,8 @@ fn enroll_command(
     let find_token =
         |digest: &Bytes| state.management().enrollment_tokens().find(digest, server.now());
     // An agent's token has usually ended by the time that one of its addresses changes.
-    let by_agent = request.by_agent
-        && state.has(Feature::AgentSettings)
-        && token.as_ref().is_none_or(|digest| find_token(digest).is_err());
+    let by_agent =
+        request.by_agent && token.as_ref().is_none_or(|digest| find_token(digest).is_err());
 
     let has_reusable_token = if by_agent {
         token = None;
@@ -158,9 +155,7 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
 
 /// When pachd was last seen. Without that record, the last heartbeat of the cluster counts.
 fn heartbeat_revision(state: &State, id: &str) -> Option<u64> {
-    if state.has(Feature::Conditions)
-        && let Some(row) = state.management().clusters().get(id)
-    {
+    if let Some(row) = state.management().clusters().get(id) {
         return Some(row.pachd_seen_us);
     }
     let fleet = state.fleet();
@@ -233,13 +228,10 @@ fn digest(token: &str) -> Bytes {
 pub(super) async fn create_token(
     service: &ManagementService,
     call: Call,
-    state: State,
+    _: State,
     request: CreateEnrollmentTokenRequest,
 ) -> Result<CreateEnrollmentTokenResponse, Status> {
     let asked = request.token.unwrap_or_default();
-    if asked.reusable {
-        require_feature(&state, Feature::LastingEnrollments, "a reusable token")?;
-    }
     let lifetime = match request.ttl {
         // A negative lifetime becomes 0, which the state rejects.
         Some(ttl) => ttl.try_into().unwrap_or_default(),
@@ -258,9 +250,6 @@ pub(super) async fn create_token(
         ..log::EnrollmentToken::default()
     };
     let command = CreateEnrollmentToken { token: Some(token.clone()), seconds: lifetime.as_secs() };
-    // The previous release would take a repetition, which has another token, for another request.
-    let call =
-        if state.has(Feature::RepeatedTokenRequests) { call } else { call.without_request_id() };
     service.server.management.send(call, command).await?;
 
     let state = service.server.reader.local();
@@ -286,9 +275,6 @@ pub(super) async fn revoke_token(
 ) -> Result<RevokeEnrollmentTokenResponse, Status> {
     if let Some(response) = repetition::first_response(&mut call, &state, &request) {
         return Ok(response);
-    }
-    if !state.has(Feature::PlannedRequests) {
-        call = call.without_request_id();
     }
 
     // A text that is no known ID may be the token itself, which must not get into the log.

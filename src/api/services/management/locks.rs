@@ -8,14 +8,12 @@ use muster_proto::v1::{
     LockState, LockStatus, LockUserRequest, LockUserResponse, ProbeOutcome, ReleaseFromLockRequest,
     ReleaseFromLockResponse, UnlockUserRequest, UnlockUserResponse, UserLock,
 };
-use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 use muster_state::management::locks::was_locked;
 use muster_views::shell::quote;
 use tonic::Status;
@@ -75,8 +73,7 @@ pub(super) async fn unlock(
     }
     let user = with_prefix(&request.user);
     let lock = state.people().locks_to_end(&user).first().map(|lock| lock.user.clone());
-    let was_locked = lock.is_some()
-        || (state.has(Feature::Accounts) && state.management().has_orphaned_lock(&user));
+    let was_locked = lock.is_some() || state.management().has_orphaned_lock(&user);
     if !was_locked && let Some(lock) = state.people().applying_lock(&user) {
         return Err(refused_by_other_lock(&state, &user, lock));
     }
@@ -89,14 +86,9 @@ pub(super) async fn unlock(
 fn refused_by_other_lock(state: &State, user: &str, lock: &log::UserLock) -> Status {
     let mut text =
         format!("the account of this address is locked as {}: unlock that user", lock.user);
-    if state.has(Feature::People) {
-        text.extend(["; if this is another person, run muster user release ", &quote(user)]);
-        if !state.management().locks().is_locked(user) {
-            text.extend([
-                " --account ACCOUNT, with one of: ",
-                &lock_message(lock).accounts.join(", "),
-            ]);
-        }
+    text.extend(["; if this is another person, run muster user release ", &quote(user)]);
+    if !state.management().locks().is_locked(user) {
+        text.extend([" --account ACCOUNT, with one of: ", &lock_message(lock).accounts.join(", ")]);
     }
     Status::failed_precondition(text)
 }
@@ -107,7 +99,6 @@ pub(super) async fn release(
     state: State,
     request: ReleaseFromLockRequest,
 ) -> Result<ReleaseFromLockResponse, Status> {
-    require_feature(&state, Feature::People, "releasing an account")?;
     let user = with_prefix(&request.user);
     let before = state.people().applying_lock(&user).cloned().unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;

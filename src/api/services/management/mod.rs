@@ -18,7 +18,6 @@ mod users;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
-use muster_base::release::Release;
 use muster_proto::v1::{
     AnnounceCaRequest, AnnounceCaResponse, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, DecideRemovalsRequest,
@@ -36,16 +35,13 @@ use muster_proto::v1::{
     UnlockUserRequest, UnlockUserResponse, management_server,
 };
 use muster_replica::staleness::response_with_age;
-use muster_replica::status::require_feature;
 use muster_replica::{Call, StateRead};
-use muster_state::level::Feature;
 use muster_state::{LogTime, State, rpcs};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::agent::AgentService;
 pub(crate) use self::clusters::management_message;
-use crate::caller::client_release;
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
 
@@ -69,91 +65,78 @@ struct View<'a> {
 }
 
 methods! {
-    impl management_server::Management, for ManagementService;
+impl management_server::Management, for ManagementService;
 
-    // Changes.
-    |service, request, handler| {
-        let (_permit, call) = service.admission.admit(&request)?;
-        let state = service.state_for_change(&call).await?;
-        Box::pin(handler(service, call, state, request.into_inner())).await.map(Response::new)
-    }
-    enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
-    create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse:
-        enrollment::create_token;
-    revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse:
-        enrollment::revoke_token;
-    remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
-    plan(PlanRequest) -> PlanResponse: plan::plan;
-    confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
-    lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
-    unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
-    release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
-    forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
-    list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
-    decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
-    rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: rotation::rotate_secrets;
-    announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
-    refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
+// Changes.
+|service, request, handler| {
+    let (_permit, call) = service.admission.admit(&request)?;
+    let (state, _) = service.admission.current_state(&call).await?;
+    Box::pin(handler(service, call, state, request.into_inner())).await.map(Response::new)
+}
+enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
+create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse:
+    enrollment::create_token;
+revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse:
+    enrollment::revoke_token;
+remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
+plan(PlanRequest) -> PlanResponse: plan::plan;
+confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
+lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
+unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
+release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
+forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
+list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
+decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
+rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: rotation::rotate_secrets;
+announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
+refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
 
-    // A change with warnings.
-    |service, request, functions| {
-        let (handler, warnings) = functions;
-        let (_permit, call) = service.admission.admit(&request)?;
-        let state = service.state_for_change(&call).await?;
-        let done = Box::pin(handler(service, call, state, request.into_inner())).await?;
-        Ok(service.with_warnings(Response::new(done), warnings))
-    }
-    set_policy(SetPolicyRequest) -> PolicyPlan: (policies::set, policies::warnings);
+// A change with warnings.
+|service, request, functions| {
+    let (handler, warnings) = functions;
+    let (_permit, call) = service.admission.admit(&request)?;
+    let (state, _) = service.admission.current_state(&call).await?;
+    let done = Box::pin(handler(service, call, state, request.into_inner())).await?;
+    Ok(service.with_warnings(Response::new(done), warnings))
+}
+set_policy(SetPolicyRequest) -> PolicyPlan: (policies::set, policies::warnings);
 
-    // Reads.
-    |service, request, reader| { service.read(request, reader).await }
-    list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse:
-        enrollment::list_tokens;
-    describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
-    list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
-    list_users(ListUsersRequest) -> ListUsersResponse: users::list;
-    describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
-    get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse:
-        clusters::license_delivery;
-    describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
-    list_access(ListAccessRequest) -> ListAccessResponse: review::list;
+// Reads.
+|service, request, reader| { service.read(request, reader).await }
+list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse:
+    enrollment::list_tokens;
+describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
+list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
+list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
+list_users(ListUsersRequest) -> ListUsersResponse: users::list;
+describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
+get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse:
+    clusters::license_delivery;
+describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
+list_access(ListAccessRequest) -> ListAccessResponse: review::list;
 
-    // A read about the caller.
-    |service, request, reader| {
-        let (_permit, call) = service.admission.admit(&request)?;
-        let StateRead { state, age } = service.admission.requested_state(&call).await?;
-        let caller = service.admission.authorize(&state, &call)?;
-        let review = rpcs::MANAGEMENT_LIST_ACCESS.access;
-        let may_review = state.check_access(Some(&call.caller), review, service.server.now()).is_ok();
-        let own = service.search(&call, state, move |view| Ok(reader(view, caller.name()))).await?;
-        Ok(response_with_age(GetOwnAccessResponse { may_review, ..own }, age))
-    }
-    get_own_access(GetOwnAccessRequest) -> GetOwnAccessResponse: review::own::describe;
+// A read about the caller.
+|service, request, reader| {
+    let (_permit, call) = service.admission.admit(&request)?;
+    let StateRead { state, age } = service.admission.requested_state(&call).await?;
+    let caller = service.admission.authorize(&state, &call)?;
+    let review = rpcs::MANAGEMENT_LIST_ACCESS.access;
+    let may_review = state.check_access(Some(&call.caller), review, service.server.now()).is_ok();
+    let own = service.search(&call, state, move |view| Ok(reader(view, caller.name()))).await?;
+    Ok(response_with_age(GetOwnAccessResponse { may_review, ..own }, age))
+}
+get_own_access(GetOwnAccessRequest) -> GetOwnAccessResponse: review::own::describe;
 
-    // A read with warnings.
-    |service, request, functions| {
-        let (reader, warnings) = functions;
-        Ok(service.with_warnings(service.read(request, reader).await?, warnings))
-    }
-    get_access(GetAccessRequest) -> GetAccessResponse: (access::of_principal, access::warnings);
+// A read with warnings.
+|service, request, functions| {
+    let (reader, warnings) = functions;
+    Ok(service.with_warnings(service.read(request, reader).await?, warnings))
+}
+get_access(GetAccessRequest) -> GetAccessResponse: (access::of_principal, access::warnings);
 
-    // A read whose response has fields that clients before 0.6.0 would silently drop.
-    |service, request, functions| {
-        let (reader, warnings) = functions;
-        let is_old_client = client_release(request.metadata()).is_some_and(|it| it < Release::V0_6);
-        let response = service.read(request, reader).await?;
-        Ok(if is_old_client { service.with_warnings(response, warnings) } else { response })
-    }
-    list_policies(ListPoliciesRequest) -> ListPoliciesResponse: (policies::list, policies::hidden_ends);
 }
 
 impl ManagementService {
-    async fn state_for_change(&self, call: &Call) -> Result<State, Status> {
-        let (state, _) = self.admission.current_state(call).await?;
-        require_feature(&state, Feature::CentralManagement, "the management of clusters")?;
-        Ok(state)
-    }
-
     async fn read<Q: Send + 'static, T: Send + 'static>(
         &self,
         request: Request<Q>,

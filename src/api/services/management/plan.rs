@@ -27,11 +27,10 @@ pub(super) async fn plan(
 ) -> Result<PlanResponse, Status> {
     let PlanRequest { steps, after_id, last_id, all_warnings } = request;
     let key = service.server.data_key();
-    let planned_call = call.clone();
     let plan = move |run: &mut DryRun<'_>| {
         let mut failures = Vec::new();
         for (step, request) in run.search.scan((0..).zip(steps)) {
-            let Err(status) = rehearse(run, &planned_call, request, key) else { continue };
+            let Err(status) = rehearse(run, request, key) else { continue };
             if status.code() == Code::PermissionDenied {
                 return Err(status);
             }
@@ -53,12 +52,7 @@ pub(super) async fn plan(
 }
 
 /// A step with `dry_run` would compute effects of its own, which nobody reads.
-fn rehearse(
-    run: &mut DryRun<'_>,
-    call: &Call,
-    step: PlanStep,
-    key: Option<&DataKey>,
-) -> Result<(), Status> {
+fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::SetSilence(request) => {
@@ -77,8 +71,8 @@ fn rehearse(
                 .map(drop)
         }
         Step::EndMaintenance(request) => silences::whole::end(run, &request).map(drop),
-        Step::SetPolicy(request) => run.execute(policies::command(run.before, call, request)?),
-        Step::RemovePolicy(request) => run.execute(policies::removal(run.before, request)),
+        Step::SetPolicy(request) => run.execute(policies::command(run.before, request)?),
+        Step::RemovePolicy(request) => run.execute(policies::removal(request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
         Step::SetRoles(ServerRoles { principal, roles }) => {
             let server = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };

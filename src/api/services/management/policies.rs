@@ -2,28 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use muster_base::release::Release;
 use muster_log::{self as log, ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{
     AccessPolicy, ClusterSample, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_replica::status::{require_feature, required};
+use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::command::ReplicatedCommand;
-use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
-use muster_state::selector::Selector;
 use muster_state::{LogTime, State, versions};
-use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
 use crate::coverage::{policy_gaps, spelling_gaps, spelling_warning};
 use crate::dry_run::DryRun;
-use crate::{conditions, repetition};
+use crate::repetition;
 
 pub(super) async fn set(
     service: &ManagementService,
@@ -35,7 +31,7 @@ pub(super) async fn set(
         return Ok(plan);
     }
     let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
-    let command = command(&state, &call, request.clone())?;
+    let command = command(&state, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
@@ -45,29 +41,15 @@ pub(super) async fn set(
     Ok(plan)
 }
 
-pub(super) fn command(
-    state: &State,
-    call: &Call,
-    request: SetPolicyRequest,
-) -> Result<SetAccessPolicy, Status> {
+pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
     let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
-    if Selector::parse(&selector).is_ok_and(|selector| selector.names_clusters()) {
-        require_feature(state, Feature::NamedClusters, "naming clusters by their IDs")?;
-    }
-    if take_over {
-        require_feature(state, Feature::PolicyTakeover, "taking over roles")?;
-    }
 
     let stored = state.management().policies().get(&name).map(|policy| &policy.definition);
-    let if_version = conditions::for_command(state, "policy", stored, request.if_version)?;
+    let if_version = request.if_version;
+    versions::check("policy", stored, &if_version).map_err(CallError::Rejected)?;
 
-    let end_us = match end {
-        Some(end) => end_time(state, end)?,
-        // This client does not know that a policy can end, so it has not asked to remove the end.
-        None if call.is_client_before(Release::V0_6) => stored.map_or(0, |stored| stored.end_us),
-        None => 0,
-    };
+    let end_us = end.map_or(Ok(0), end_time)?;
     let policy = log::AccessPolicy {
         name,
         selector,
@@ -78,15 +60,10 @@ pub(super) fn command(
         take_over,
         end_us,
     };
-    Ok(SetAccessPolicy {
-        policy: Some(policy),
-        if_version,
-        keep_newer: request.keep_newer && state.has(Feature::KeptPolicies),
-    })
+    Ok(SetAccessPolicy { policy: Some(policy), if_version, keep_newer: request.keep_newer })
 }
 
-fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
-    require_feature(state, Feature::ExpiringAccess, "a temporary policy")?;
+fn end_time(end: Timestamp) -> Result<u64, Status> {
     // The time 0 would stand for a policy without an end.
     match u64::try_from(end.seconds) {
         Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {
@@ -98,9 +75,8 @@ fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
     }
 }
 
-pub(super) fn removal(state: &State, request: RemovePolicyRequest) -> RemoveAccessPolicy {
-    let keep_newer = request.keep_newer && state.has(Feature::KeptPolicies);
-    RemoveAccessPolicy { name: request.name, keep_newer }
+pub(super) fn removal(request: RemovePolicyRequest) -> RemoveAccessPolicy {
+    RemoveAccessPolicy { name: request.name, keep_newer: request.keep_newer }
 }
 
 /// The users of a policy who get no roles, because they log in with another spelling.
@@ -108,20 +84,6 @@ pub(super) fn warnings(state: &State, plan: &PolicyPlan) -> Vec<String> {
     let Some(policy) = &plan.current else { return Vec::new() };
     let users = policy.principals.iter();
     users.filter_map(|user| spelling_warning(state, &policy.name, user)).collect()
-}
-
-/// Warnings for a client that lists or exports temporary policies as if they were permanent.
-pub(super) fn hidden_ends(_: &State, listed: &ListPoliciesResponse) -> Vec<String> {
-    let policies = listed.policies.iter().filter_map(|status| status.policy.as_ref());
-    let warning = |policy: &AccessPolicy| {
-        format!(
-            "policy {} ends at {}, which this older command line cannot show or export: upgrade \
-             the muster CLI",
-            policy.name,
-            rfc3339(policy.end)
-        )
-    };
-    policies.filter(|policy| policy.end.is_some()).map(warning).collect()
 }
 
 pub(super) async fn remove(
@@ -133,7 +95,7 @@ pub(super) async fn remove(
     if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
         return Ok(plan);
     }
-    let command = removal(&state, request.clone());
+    let command = removal(request.clone());
     let is_known = state.management().policies().get(&request.name).is_some();
     if !is_known && !request.dry_run {
         // Before feature level 10, only the state recognizes a repetition. It rejects anything else.
@@ -178,13 +140,7 @@ async fn plan(
         let mut added = ClusterSample::default();
         let mut removed = ClusterSample::default();
         let mut updated = ClusterSample::default();
-        let mut old_agents = ClusterSample::default();
         for (id, cluster) in view.members() {
-            let ends_here =
-                new.is_some_and(|it| it.definition.end_us > 0 && it.selects(id, cluster));
-            if ends_here && view.report(id).is_some_and(is_from_old_agent) {
-                view.add_to(&mut old_agents, id);
-            }
             match [old, new].map(|policy| policy.is_some_and(|it| it.selects(id, cluster))) {
                 [false, true] => view.add_to(&mut added, id),
                 [true, false] => view.add_to(&mut removed, id),
@@ -202,16 +158,10 @@ async fn plan(
             added: Some(added),
             removed: Some(removed),
             updated: Some(updated),
-            old_agents: Some(old_agents),
             effects: Some(run.effects()),
         })
     };
     service.admission.dry_run(call, &state, compare).await
-}
-
-/// The release that has brought reports on access has also brought the ends of policies.
-fn is_from_old_agent(report: &log::SyncReport) -> bool {
-    report.observation.as_ref().is_none_or(|observation| observation.access.is_none())
 }
 
 pub(super) fn list(

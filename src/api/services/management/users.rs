@@ -9,7 +9,6 @@ use muster_proto::v1::{
     DescribeUserRequest, DescribeUserResponse, ForgetUsersRequest, ForgetUsersResponse,
     GetAccessRequest, ListUsersRequest, ListUsersResponse, UserAccount,
 };
-use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::GROUP_PREFIX;
@@ -17,7 +16,6 @@ use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::identity::accounts::{AccountRef, User};
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::table::Row as _;
-use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use muster_system::saturating_cast;
 use prost::Message as _;
@@ -216,7 +214,6 @@ pub(super) async fn forget(
     state: State,
     request: ForgetUsersRequest,
 ) -> Result<ForgetUsersResponse, Status> {
-    require_feature(&state, Feature::People, "forgetting users")?;
     let command = ForgetAccounts { connector_id: request.connector.clone() };
     let counted = service.admission.search(&call, move |search| {
         let accounts = search.scan(state.identity().sign_ins().accounts.iter());

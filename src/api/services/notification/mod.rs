@@ -16,23 +16,19 @@ use muster_proto::v1::{
     TestReceiverRequest, TestReceiverResponse, notification_server,
 };
 use muster_replica::staleness::response_with_age;
-use muster_replica::status::{require_feature, required};
+use muster_replica::status::required;
 use muster_replica::{CallError, StateRead, receiver_url};
 use muster_state::incidents::ReceiverSet;
-use muster_state::level::Feature;
-use muster_state::notifications::{
-    audited_resource, has_new_destination, needs_incidents, queue_len, urls_of,
-};
-use muster_state::selector::Selector;
+use muster_state::notifications::{audited_resource, has_new_destination, queue_len, urls_of};
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
 
 use self::settings::StoredCredentials;
-use super::fleet::{event_message, require_monitoring};
+use super::fleet::event_message;
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
-use crate::{conditions, coverage, repetition};
+use crate::{coverage, repetition};
 
 /// Stands for a generated secret in a stored response, which is not encrypted.
 const GENERATED: &str = "generated";
@@ -134,7 +130,6 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<RemoveReceiverResponse>, Status> {
         let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        require_monitoring(&state)?;
         if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
             return Ok(Response::new(response));
         }
@@ -169,7 +164,6 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<RetryDeliveriesResponse>, Status> {
         let (_permit, mut call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        require_monitoring(&state)?;
         if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
             return Ok(Response::new(response));
         }
@@ -188,7 +182,6 @@ pub(super) fn command(
     state: &State,
     key: Option<&DataKey>,
 ) -> Result<(log::SetReceiver, String), Status> {
-    require_monitoring(state)?;
     let SetReceiverRequest {
         receiver,
         mut secret,
@@ -201,17 +194,8 @@ pub(super) fn command(
     let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
     let mut settings = settings::from_message(receiver)?;
     let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
-    let if_version = conditions::for_command(state, "receiver", current, if_version)?;
-    if Selector::parse(&settings.selector).is_ok_and(|selector| selector.names_clusters()) {
-        require_feature(state, Feature::NamedClusters, "naming clusters by their IDs")?;
-    }
+    versions::check("receiver", current, &if_version).map_err(CallError::Rejected)?;
     let given = settings::given_credentials(credentials.unwrap_or_default())?;
-    if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
-        return Err(Status::failed_precondition(
-            "selectors, reminders, credentials and receivers other than webhooks and \
-                 Alertmanager are available when all voters run this release: retry later",
-        ));
-    }
 
     settings::check_new_addresses(&settings, state)?;
     settings.urls = settings::stored_urls(&settings, state, key)?;

@@ -11,7 +11,6 @@ use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverC
 use muster_replica::status::required;
 use muster_replica::{CallError, receiver_url};
 use muster_state::events::severity_name;
-use muster_state::level::Feature;
 use muster_state::notifications::urls_of;
 use muster_state::{State, limits};
 use muster_system::saturating_cast;
@@ -137,11 +136,9 @@ pub(super) fn stored_urls(
         };
 
         match key {
-            Some(key) if state.has(Feature::EncryptedReceiverUrls) => {
-                receiver_url::encrypt(name, &url, key)
-                    .map_err(|error| Status::failed_precondition(error.to_string()))
-            }
-            _ => Ok(url),
+            Some(key) => receiver_url::encrypt(name, &url, key)
+                .map_err(|error| Status::failed_precondition(error.to_string())),
+            None => Ok(url),
         }
     };
     given.urls.iter().map(stored_url).collect()

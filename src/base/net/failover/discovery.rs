@@ -34,8 +34,10 @@ pub struct Discovery {
     pub has_no_vote: bool,
     /// `HOST:PORT` of the API of each member, by its ID.
     pub replicas: BTreeMap<String, String>,
-    /// The issuer of the built-in identity provider, as users reach it. Absent before release 0.7.0.
+    /// The issuer of the built-in identity provider, as users reach it.
     pub issuer: Option<String>,
+    /// Of the replica that answers. Releases up to 0.11 send none.
+    pub version: Option<String>,
 }
 
 impl Discovery {

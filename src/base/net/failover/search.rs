@@ -45,7 +45,7 @@ pub struct Servers {
 pub struct Found {
     pub address: Address,
     pub server_id: String,
-    /// A pachd and earlier releases send none.
+    /// A pachd sends none.
     pub discovery: Option<Discovery>,
     pub known: KnownReplicas,
     /// Why a given address has failed, or cannot serve.

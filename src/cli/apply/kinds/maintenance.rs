@@ -101,12 +101,6 @@ impl Kind for Maintenance {
         let checked = context.server.call(context.server.fleet().start_maintenance(check)).await?;
         let old = target.stored.map(Maintenance::exported);
         let new = Maintenance::exported(&checked.window.unwrap_or_default());
-        if self.excuses_downtime == Some(false) && new.excuses_downtime.is_none() {
-            return Err(EntryProblem::new(
-                "maintenance",
-                "the server's release does not support it",
-            ));
-        }
 
         let mut change =
             Change::new(Request::StartMaintenance(request)).compare(old.as_ref(), &new);

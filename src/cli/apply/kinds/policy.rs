@@ -7,7 +7,6 @@ use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, S
 use muster_state::limits;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::fleet::rfc3339;
-use muster_views::management::old_agents_text;
 use prost_types::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,7 +19,6 @@ use crate::apply::request::Request;
 use crate::arguments::times::end_text;
 use crate::client::connect::Server;
 use crate::environment::Environment;
-use crate::policy::{NO_ENDS, loses_end};
 
 /// Roles that agents keep in force in the selected clusters.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -129,9 +127,6 @@ impl Kind for Policy {
             if_version: String::new(),
         };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
-        if loses_end(&policy, &plan) {
-            return Err(EntryProblem::new("until", NO_ENDS));
-        }
         if plan.current.is_none() && target.stored.is_none() {
             return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(end))));
         }
@@ -145,9 +140,7 @@ impl Kind for Policy {
             if_version: String::new(),
         };
         let mut change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
-        if !change.fields.is_empty() {
-            change.notes.extend(old_agents_text(&plan));
-        }
+        if !change.fields.is_empty() {}
         if let Some(end) = end
             && change.fields.iter().any(|it| it.field == "until")
         {

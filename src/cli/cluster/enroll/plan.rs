@@ -18,7 +18,6 @@ use super::folder::{CONSOLE_SECRET, Progress, ROOT_TOKEN};
 use super::pachd::PachdFacts;
 use crate::client::remote::{read_token, request_failure};
 use crate::cluster::change::Mode;
-use crate::cluster::effects::UNKNOWN_EFFECTS;
 use crate::cluster::management::is_rotating;
 use crate::cluster::single_replica;
 use crate::output::Failure;
@@ -205,9 +204,6 @@ impl Enrollment<'_> {
     /// Makes a dry run of the complete request, and warns of what its response lacks.
     async fn add_preview(&self, plan: &mut EnrollPlan) -> Result<(), Failure> {
         plan.preview = self.send(&plan.request, Mode::DryRun).await?;
-        if plan.preview.effects.is_none() && self.token.is_empty() {
-            plan.warnings.push(UNKNOWN_EFFECTS.to_owned());
-        }
         if !has_attributes(&plan.preview, &plan.request) {
             plan.warnings.push(
                 "enrolling again with an enrollment token does not change the region, tier or \
@@ -232,9 +228,8 @@ impl Enrollment<'_> {
             return Ok(false);
         }
 
-        // An earlier release does not return the revision.
         let after = self.send(request, Mode::DryRun).await?.heartbeat_revision;
-        Ok(after.is_none() || after != before.heartbeat_revision)
+        Ok(after != before.heartbeat_revision)
     }
 
     /// The first ID would stay registered, and never confirm a lock again.

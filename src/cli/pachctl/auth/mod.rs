@@ -26,7 +26,6 @@ use crate::client::config::{ConfigFile, ContextKind};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::output::{self, Failure};
-use crate::user::{locks, sessions};
 
 /// Manage tokens, roles and groups.
 #[derive(Debug, Subcommand)]
@@ -61,10 +60,6 @@ pub(crate) enum Auth {
     /// This affects only the active context's server, or with `--enterprise` only the enterprise
     /// server. `muster user lock` removes a user from all managed clusters.
     Revoke(tokens::Revoke),
-    #[command(flatten)]
-    Locks(locks::LockCommand),
-    #[command(subcommand)]
-    Session(sessions::Session),
     /// Replace the root token.
     RotateRootToken(tokens::RotateRootToken),
     /// Print the groups of the caller or of another user.
@@ -143,8 +138,6 @@ pub(crate) async fn run(command: Auth, invocation: &Invocation) -> Result<(), Fa
         }
         Auth::GetRobotToken(command) => command.run(invocation).await,
         Auth::Revoke(command) => command.run(invocation).await,
-        Auth::Locks(command) => Box::pin(command.run(invocation)).await,
-        Auth::Session(command) => command.run(invocation).await,
         Auth::RotateRootToken(command) => command.run(invocation).await,
         Auth::GetGroups { user, on, shown } => {
             get_groups(user, shown, on.context_kind(), invocation).await

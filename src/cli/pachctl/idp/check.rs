@@ -30,7 +30,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    pub(super) async fn run(self, server: &Server) -> Result<(), Failure> {
+    pub(crate) async fn run(self, server: &Server) -> Result<(), Failure> {
         let connector = match self.config {
             Some(config) => read_with_config(&DocumentArgs { config })?,
             None => IdpConnector { id: self.id.unwrap_or_default(), ..IdpConnector::default() },

@@ -1,5 +1,5 @@
 //! `muster idp …`: the settings of the enterprise server's identity provider, with pachctl's
-//! commands and output, and Muster's own commands for checks, secrets and signing keys.
+//! commands and output, and Muster's own commands for secrets and signing keys.
 
 pub(crate) mod check;
 pub(crate) mod clients;
@@ -37,8 +37,6 @@ pub(crate) enum Idp {
     CreateConnector(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
     UpdateConnector(DocumentArgs),
-    /// Check a connector against its identity provider or directory, without a login.
-    CheckConnector(check::Check),
     /// Print a connector, including its secrets.
     GetConnector {
         /// ID of the connector.
@@ -109,7 +107,6 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::GetConfig(shown) => get_config(&server, shown).await,
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
-        Idp::CheckConnector(command) => command.run(&server).await,
         Idp::GetConnector { id, shown } => connectors::get(&server, id, shown).await,
         Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
         Idp::ListConnector(style) => connectors::list(&server, style).await,

@@ -412,8 +412,8 @@ fn an_open_incident_shows_whether_its_replica_or_region_responds_again() {
                  3 evaluate members=eu/a+,us/b+,{replica_c}{marks} as=internal"
             );
             let state = monitored(&script, 4).state;
-            let incident = state.open_incidents().find(|it| it.subject == subject).unwrap();
-            state.monitoring().responds_again(&incident)
+            let incident = state.incidents().open().find(|it| it.subject == subject).unwrap();
+            state.monitoring().responds_again(incident)
         };
         assert!(responds_again("+~"), "{subject}");
         assert!(!responds_again("+!"), "{subject}");

@@ -6,7 +6,7 @@ use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
-use muster_views::availability::{confirmed_downtime, csv_header, csv_rows, forgotten_clusters};
+use muster_views::availability::{csv_header, csv_rows, forgotten_clusters};
 use muster_views::fleet::rfc3339;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
@@ -233,7 +233,7 @@ impl Row {
             region: or_dash(&cluster.region),
             bar: AvailabilityBar::new(cluster, report),
             outages: known.downtimes,
-            downtime: duration(confirmed_downtime(&known)),
+            downtime: duration(known.confirmed_downtime),
             unknown: duration(known.unknown_time),
             maintenance: duration(known.planned_downtime),
         }

@@ -7,7 +7,6 @@ use muster_proto::v1::{
     ReportRequest,
 };
 use muster_types::component::Component;
-use muster_views::availability::confirmed_downtime;
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::notification_text;
 use muster_views::fleet::{NO_PROBES, probe_outcome_name};
@@ -219,7 +218,7 @@ fn available(availability: Option<&Availability>) -> StatusCard {
             detail,
         };
     };
-    let down = confirmed_downtime(availability).unwrap_or_default().seconds.unsigned_abs();
+    let down = availability.confirmed_downtime.unwrap_or_default().seconds.unsigned_abs();
     let unknown = match availability.unknown_time.unwrap_or_default().seconds.unsigned_abs() {
         0 => String::new(),
         seconds => format!(" Unknown for {}.", span(seconds)),

@@ -323,7 +323,7 @@ impl Installation {
     pub(super) fn require_healthy_replicas(&self) {
         self.admin.ok(&["status", "--wait", "1m"]);
         self.admin.ok(&["replica", "list"]);
-        self.admin.ok(&["replica", "status"]);
+        self.admin.ok(&["replica", "describe"]);
         assert_eq!(self.admin.run(&["status"]).code, 7);
     }
 

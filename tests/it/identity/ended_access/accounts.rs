@@ -52,7 +52,7 @@ async fn an_unverified_address_reaches_no_cluster_and_does_not_harm_its_owner() 
     }
     set_user(&provider, "eve", "eve@example.com", true);
     log_in_to_application(&site).await;
-    site.admin.ok(&["auth", "lock", "eve@example.com"]);
+    site.admin.ok(&["user", "lock", "eve@example.com"]);
     assert_ne!(site.silent_code(&mut browser).await, "");
     assert!(site.cluster_accepts(&tokens).await);
 
@@ -71,7 +71,7 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
         let tokens = site.log_in(&mut Browser::default()).await;
         logins.push((site.exchange(&tokens).await.unwrap(), tokens));
     }
-    let locked = site.admin.run(&["auth", "lock", "özlem@example.com"]);
+    let locked = site.admin.run(&["user", "lock", "özlem@example.com"]);
     assert!(
         locked.err.contains("signing key was replaced") && locked.err.contains("pipelines"),
         "{locked:?}"
@@ -86,14 +86,14 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
     // Bob's ID token has ended with that key, so his lock needs no further one.
     set_user(&provider, "3", "carl@example.com", true);
     let carl = site.log_in(&mut Browser::default()).await;
-    site.admin.ok(&["auth", "lock", "bob@example.com"]);
+    site.admin.ok(&["user", "lock", "bob@example.com"]);
     assert!(site.cluster_accepts(&carl).await && site.exchange(&carl).await.is_some());
 
     // Dora gets the address that is locked only after her last login.
     set_user(&provider, "4", "maiden@example.com", true);
     let dora = site.log_in(&mut Browser::default()).await;
     let token = site.exchange(&dora).await.unwrap();
-    site.admin.ok(&["auth", "lock", "dora@example.com"]);
+    site.admin.ok(&["user", "lock", "dora@example.com"]);
     for email in ["dora@example.com", "dora@home.example"] {
         set_user(&provider, "4", email, true);
         assert_refused(&site, "is locked").await;
@@ -103,7 +103,7 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
             && !site.cluster_accepts(&dora).await
     );
 
-    site.admin.ok(&["auth", "unlock", "ÖZLEM@example.com"]);
+    site.admin.ok(&["user", "unlock", "ÖZLEM@example.com"]);
     set_user(&provider, "1", "new@home.example", true);
     site.log_in(&mut Browser::default()).await;
 }
@@ -200,7 +200,7 @@ async fn a_lock_spares_the_earlier_user_of_the_browser() {
     let ann = site.log_in(&mut browser).await;
     set_user(&provider, "bob", "bob@example.com", true);
     site.log_in(&mut browser).await;
-    site.admin.ok(&["auth", "lock", "bob@example.com"]);
+    site.admin.ok(&["user", "lock", "bob@example.com"]);
     assert_eq!(userinfo(&site.replicas, 0, &ann["access_token"]).await.status, 200);
 }
 
@@ -230,7 +230,7 @@ async fn a_lock_ends_the_id_tokens_of_a_client_that_a_cluster_has_adopted_since(
         json!({"id": "app", "redirect_uris": ["http://late.example/authorization-code/callback"]});
     site.admin.ok_with(&["idp", "update-client"], &client.to_string());
     assert!(site.cluster_accepts(&tokens).await);
-    site.admin.ok(&["auth", "lock", "ann@example.com"]);
+    site.admin.ok(&["user", "lock", "ann@example.com"]);
     assert!(!site.cluster_accepts(&tokens).await);
 }
 

@@ -37,7 +37,7 @@ async fn a_relying_party_accepts_another_users_tokens_during_ten_locks() {
         set_user(&provider, &name, &format!("{number}@example.com"), true);
         let of_leaver = site.log_in(&mut Browser::default()).await;
         assert!(site.cluster_accepts(&of_leaver).await);
-        site.admin.ok(&["auth", "lock", &name]);
+        site.admin.ok(&["user", "lock", &name]);
         assert!(!site.cluster_accepts(&of_leaver).await);
 
         set_user(&provider, "bob", "bob@example.com", true);
@@ -66,12 +66,12 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
         json!([["debugger", "projectCreator"], 2, 2])
     );
 
-    assert_eq!(json("auth lock anne")["lock"]["matched_nobody"], true);
-    assert_eq!(json("auth lock ann")["lock"]["matched_nobody"], false);
-    assert!(json("auth unlock ann")["lock"]["unlocked_at"].is_string());
-    site.admin.ok(&["auth", "lock", "ann@example.com"]);
+    assert_eq!(json("user lock anne")["lock"]["matched_nobody"], true);
+    assert_eq!(json("user lock ann")["lock"]["matched_nobody"], false);
+    assert!(json("user unlock ann")["lock"]["unlocked_at"].is_string());
+    site.admin.ok(&["user", "lock", "ann@example.com"]);
     assert!(
-        site.admin.fails(&["auth", "unlock", "maiden@example.com"]).contains("muster user release")
+        site.admin.fails(&["user", "unlock", "maiden@example.com"]).contains("muster user release")
     );
 
     set_user(&provider, "next", "ann@example.com", true);

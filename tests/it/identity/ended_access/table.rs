@@ -95,7 +95,7 @@ async fn end(way: Way, site: &Site, id_token: &Value) {
             let form = [("id_token_hint", id_token.as_str().unwrap())];
             Browser::default().post(&site.url("/logout"), &form).await;
         }
-        Way::RevokeSession => run(&["auth", "session", "revoke", session]),
+        Way::RevokeSession => run(&["user", "session", "revoke", session]),
         Way::Displace => {
             for _ in 1..muster_state::limits::SESSIONS_PER_USER_MAX {
                 site.log_in(&mut Browser::default()).await;
@@ -105,11 +105,11 @@ async fn end(way: Way, site: &Site, id_token: &Value) {
             run(&["idp", "delete-connector", "company"]);
             site.create_connector().await;
         }
-        Way::RevokeSessionsOfUser => run(&["auth", "session", "revoke", "--user", &email]),
+        Way::RevokeSessionsOfUser => run(&["user", "session", "revoke", "--user", &email]),
         Way::RevokeUser => run(&["auth", "revoke", "--user", &email]),
         Way::Lock => {
-            run(&["auth", "lock", &email]);
-            run(&["auth", "unlock", &email]);
+            run(&["user", "lock", &email]);
+            run(&["user", "unlock", &email]);
         }
     }
 }

@@ -22,7 +22,7 @@ async fn failing_connectors_show_no_secrets() {
     let mut shown = Vec::new();
     for kind in ["keystone", "atlassian-crowd", "oidc", "oauth", "openshift"] {
         create_connector(&replicas.client(0), kind, kind, &config.to_string()).await;
-        let check = cli.run(&["idp", "check-connector", kind]);
+        let check = cli.run(&["connector", "check", kind]);
         assert_eq!(check.code, 1, "{check:?}");
         shown.extend([check.out, check.err]);
         assert!(cli.ok(&["idp", "get-connector", kind]).contains(SECRET));

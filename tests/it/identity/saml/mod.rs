@@ -74,7 +74,7 @@ async fn users_log_in_with_both_bindings_and_from_the_portal() {
     });
     create(&replicas, "portal", config).await;
     let callback = provider_url(&replicas, 0, "/callback");
-    let checked = root_cli(&replicas, 0).ok(&["idp", "check-connector", "corp"]);
+    let checked = root_cli(&replicas, 0).ok(&["connector", "check", "corp"]);
     assert!(checked.contains("signing keys of urn:example:idp: found 1"), "{checked}");
     let metadata = async |id: &str| {
         Browser::default().get(&provider_url(&replicas, 0, &format!("/saml/{id}/metadata"))).await

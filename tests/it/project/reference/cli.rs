@@ -19,8 +19,7 @@ The guides explain the [exit codes](../guides/operations.md#exit-codes) and the
 [environment variables of Pachyderm](clients.md#environment-variables). Durations have the same syntax as in
 the [configuration](configuration.md).
 
-Nouns also work in the plural, and verbs have the usual synonyms, such as `ls`, `get`, `show`, `add` and `rm`. Scripts may
-also use the [older spellings](#older-spellings).
+Nouns also work in the plural, and verbs have the usual synonyms, such as `ls`, `get`, `show`, `add` and `rm`.
 
 `muster NOUN update NAME` changes only the settings that you give, and shows their old and new values. If somebody else
 changes the silence, receiver or policy at the same time, the command fails and changes nothing. Lists accept `-o name`
@@ -39,33 +38,6 @@ Confirmations show times in the zone of this machine, with its name. Files for `
 At the end of a period, a named day such as `friday` includes that whole day, but a date such as `2030-01-31` means the start of that day.
 A period from one date to the same date covers that day.
 ";
-
-/// Each with the command that it means. A row includes the subcommands that no other row names.
-const OLDER_SPELLINGS: [(&str, &str); 23] = [
-    ("fleet", "cluster"),
-    ("fleet set", "cluster update"),
-    ("fleet enroll", "cluster create"),
-    ("fleet access", "access list"),
-    ("fleet maintenance", "silence"),
-    ("fleet maintenance start", "silence create"),
-    ("fleet policy", "policy"),
-    ("fleet policy set", "policy create"),
-    ("fleet policy remove", "policy delete"),
-    ("notification", "receiver"),
-    ("notification add", "receiver create"),
-    ("notification remove", "receiver delete"),
-    ("auth lock", "user lock"),
-    ("auth unlock", "user unlock"),
-    ("auth describe-lock", "user describe-lock"),
-    ("auth list-locks", "user list-locks"),
-    ("auth session", "user session"),
-    ("idp list-connector", "connector list"),
-    ("idp get-connector", "connector describe"),
-    ("idp create-connector", "connector create"),
-    ("idp update-connector", "connector update"),
-    ("idp delete-connector", "connector delete"),
-    ("idp check-connector", "connector check"),
-];
 
 const HEADER: [&str; 2] = ["argument", "meaning"];
 /// A flag that this many commands have is described only once.
@@ -113,28 +85,9 @@ fn own_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     })
 }
 
-fn is_older_spelling(command: &Command) -> bool {
-    let name = command.get_bin_name().and_then(|name| name.strip_prefix("muster "));
-    OLDER_SPELLINGS.iter().any(|(older, _)| Some(*older) == name)
-}
-
-fn older_spellings(program: &Command) -> String {
-    for name in OLDER_SPELLINGS.iter().flat_map(|(older, current)| [older, current]) {
-        assert!(name.split(' ').try_fold(program, Command::find_subcommand).is_some(), "{name}");
-    }
-    let rows = OLDER_SPELLINGS.map(|(older, current)| {
-        [format!("`{older}`"), format!("[`{current}`](#muster-{})", current.replace(' ', "-"))]
-    });
-    let introduction = "These spellings take the same arguments as the commands that they mean. Subcommands that are \
-        not listed have the same name in both, so `fleet list` means `cluster list`.";
-    ["\n## Older spellings\n", &paragraph(introduction), &table(["spelling", "command"], rows)]
-        .concat()
-}
-
 /// A command and all visible commands below it.
 fn with_subcommands(command: &Command) -> Vec<&Command> {
-    let subcommands =
-        command.get_subcommands().filter(|it| !it.is_hide_set() && !is_older_spelling(it));
+    let subcommands = command.get_subcommands().filter(|it| !it.is_hide_set());
     std::iter::once(command).chain(subcommands.flat_map(with_subcommands)).collect()
 }
 
@@ -197,6 +150,5 @@ fn the_reference_of_the_command_line_is_up_to_date() {
         let commands = names.iter().map(|name| program.find_subcommand(name).unwrap());
         page.extend(commands.flat_map(with_subcommands).map(|it| section(it, &shared)));
     }
-    page += &older_spellings(&program);
     expect_file!["../../../../docs/reference/cli.md"].assert_eq(&page);
 }

@@ -1,6 +1,5 @@
 //! Requests about silences. Each is rehearsed on a copy of the state, which yields its commands.
 
-mod compat;
 pub(crate) mod stored;
 pub(crate) mod whole;
 
@@ -14,16 +13,14 @@ use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult};
 use muster_replica::status::{id_without_spaces, partly_done};
 use muster_replica::{Call, CallError};
 use muster_state::fleet::silence::Silence;
-use muster_state::level::Feature;
 use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
-use muster_views::silences::compat::requests_to_end;
 use muster_views::silences::message::{to_edit, to_ending, to_result};
 use muster_views::silences::remaining_warning;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::{FleetService, attributes};
+use super::FleetService;
 use crate::coverage::{dropped_choices, no_longer_limited};
 use crate::dry_run::DryRun;
 use crate::repetition;
@@ -42,7 +39,6 @@ enum Write {
     Changes(ChangeSilences),
     Start(Box<StartMaintenance>),
     End(Box<EndMaintenance>),
-    Attributes(Box<attributes::Change>),
 }
 
 impl FleetService {
@@ -55,7 +51,7 @@ impl FleetService {
     ) -> Result<Response<R>, Status> {
         let (_permit, mut call) = self.admission.admit(&request)?;
         let request = request.into_inner();
-        let state = self.monitored_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         if let Some(response) = repetition::first_response(&mut call, &state, &request) {
             return Ok(Response::new(response));
         }
@@ -89,7 +85,6 @@ impl FleetService {
             Write::Changes(command) => Ok(self.server.monitor.send(call, command).await?),
             Write::Start(command) => Ok(self.server.monitor.send(call, *command).await?),
             Write::End(command) => Ok(self.server.monitor.send(call, *command).await?),
-            Write::Attributes(change) => change.apply(self.server, &call).await,
         }
     }
 }
@@ -110,11 +105,7 @@ pub(crate) fn set(
 
     let sender = Sender { name: &run.author()?, now: run.now };
     let plan = to_edit(request)?.plan(&named, sender).map_err(CallError::Rejected)?;
-    let writes = if run.after.has(Feature::IndependentSilences) {
-        rehearse_changes(run, &plan.changes)?
-    } else {
-        compat::rehearse_set(run, request, &plan)?
-    };
+    let writes = rehearse_changes(run, &plan.changes)?;
 
     let is_kept =
         |it: &Silence| !it.is_immediate() || (!request.update && !it.may_belong_to(sender.name));
@@ -152,11 +143,7 @@ pub(crate) fn end(
     let sender = Sender { name: &run.author()?, now: run.now };
     let plan = to_ending(request).plan(&named(run, &request.name), of_cluster, sender);
     let plan = plan.map_err(CallError::Rejected)?;
-    let writes = if run.after.has(Feature::IndependentSilences) {
-        rehearse_changes(run, &plan.changes)?
-    } else {
-        compat::rehearse_all(run, requests_to_end(request, &plan)?)?
-    };
+    let writes = rehearse_changes(run, &plan.changes)?;
 
     let mut ids = concerned_ids(run, &plan)?;
     if !request.clusters.is_empty() {

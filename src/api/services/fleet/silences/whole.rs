@@ -9,21 +9,17 @@ use muster_proto::v1::{
     StartMaintenanceResponse,
 };
 use muster_replica::CallError;
-use muster_replica::status::{require_feature, required};
+use muster_replica::status::required;
 use muster_state::fleet::silence::{Schedule, Silence};
-use muster_state::level::Feature;
-use muster_state::monitoring::silences::commands::is_extended;
 use muster_state::rejection::invalid;
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
 use muster_views::silences::message::{next_starts, to_message, to_record};
 use tonic::Status;
 
 use super::{Rehearsed, Write, named, rehearse_changes};
-use crate::conditions;
 use crate::dry_run::DryRun;
-use crate::services::fleet::attributes::{Change, log_time, milliseconds};
-use crate::services::fleet::require_incidents;
+use crate::services::fleet::attributes::{log_time, milliseconds};
 
 pub(super) fn stored_planned<'a>(state: &'a State, name: &str) -> Option<&'a Silence> {
     state.monitoring().planned_silences().get(name).map(|parsed| &parsed.silence)
@@ -63,23 +59,12 @@ fn start_command(
         request.window.as_ref().ok_or_else(|| required("StartMaintenanceRequest", "window"))?;
     let mut silence =
         requested_window(given, log_time("start_at", request.start_at.as_ref())?, run.now)?;
-    if is_extended(&silence) {
-        require_incidents(state, "a maintenance with a later start, a schedule or IDs")?;
-    }
-    if silence.is_without_maintenance {
-        require_feature(state, Feature::IndependentSilences, "a silence that is no maintenance")?;
-    }
-    if state.has(Feature::IndependentSilences) {
-        silence.author = run.author()?;
-    }
+    silence.author = run.author()?;
 
     let old = stored_planned(state, &silence.name);
-    let if_version = conditions::for_command(
-        state,
-        "silence",
-        old.map(Silence::record).as_ref(),
-        request.if_version.clone(),
-    )?;
+    let if_version = request.if_version.clone();
+    versions::check("silence", old.map(Silence::record).as_ref(), &if_version)
+        .map_err(CallError::Rejected)?;
     if let Some(old) = old {
         let is_update = !request.if_version.is_empty();
         if !is_update && old.recurs() && silence.schedule.is_empty() {
@@ -90,7 +75,7 @@ fn start_command(
         }
         let kept = kept_occurrence(old, Silence::load(&silence), run.now);
         silence = silence.with_start(kept.start()).with_end(kept.lasts_until());
-        // Older clients do not know the flag.
+        // A request without the flag keeps it.
         if given.maintenance.is_none() {
             silence.is_without_maintenance = !old.is_maintenance;
         }
@@ -136,7 +121,7 @@ pub(crate) fn end(
 ) -> Result<Rehearsed<EndMaintenanceResponse>, Status> {
     let name = request.name.clone();
     let silence = stored_planned(&run.after, &name);
-    let deletes_schedule = request.delete_schedule && run.after.has(Feature::Incidents);
+    let deletes_schedule = request.delete_schedule;
     let recurs = silence.is_some_and(Silence::recurs) && !deletes_schedule;
     let can_end = silence.is_some_and(|silence| !(recurs && silence.is_waiting()));
 
@@ -152,16 +137,6 @@ pub(crate) fn end(
 fn end_immediate(run: &mut DryRun<'_>, name: &str) -> Result<Vec<Write>, Status> {
     let mut entries = named(run, name);
     entries.retain(|it| it.is_immediate() && it.name == name);
-    if entries.is_empty() || run.after.has(Feature::IndependentSilences) {
-        let removals =
-            entries.into_iter().map(|old| silences::Change { old: Some(old), new: None });
-        return rehearse_changes(run, &removals.collect::<Vec<_>>());
-    }
-
-    let change = Change {
-        command: log::SetClusterAttributes { maintenance_until_us: Some(0), ..<_>::default() },
-        ids: entries.into_iter().flat_map(|it| it.ids().to_vec()).collect(),
-    };
-    change.rehearse(run)?;
-    Ok(vec![Write::Attributes(Box::new(change))])
+    let removals = entries.into_iter().map(|old| silences::Change { old: Some(old), new: None });
+    rehearse_changes(run, &removals.collect::<Vec<_>>())
 }

@@ -2,7 +2,6 @@
 
 use muster_log::AccessReading;
 use muster_proto::v1::{AccessFacts, AccessGap, AccessGapKind as Kind, ListAccessResponse};
-use muster_state::level::Feature;
 use prost_types::Timestamp;
 
 use super::super::View;
@@ -34,6 +33,8 @@ pub(super) fn add<'a>(
         read_times.into_iter().min().map(|seconds| Timestamp { seconds, nanos: 0 });
 }
 
+const OLD_AGENT: &str = "its agent is too old: upgrade it";
+
 fn reading<'a>(view: &View<'a>, id: &str) -> Option<&'a AccessReading> {
     view.report(id)?.observation.as_ref()?.access.as_ref()
 }
@@ -52,11 +53,8 @@ pub(super) fn outdated_report(view: &View<'_>, id: &str) -> Option<(Kind, String
     if let Some(failure) = conditions.basic_failure() {
         return Some((Kind::Stale, failure.to_owned()));
     }
-    if !view.state.has(Feature::AccessReports) {
-        return Some((Kind::Stale, "not all replicas are upgraded".to_owned()));
-    }
     let Some(reading) = reading(view, id) else {
-        return Some((Kind::OldAgent, "its agent is older than 0.6.0".to_owned()));
+        return Some((Kind::OldAgent, OLD_AGENT.to_owned()));
     };
     if !reading.problem.is_empty() {
         return Some((Kind::Stale, reading.problem.clone()));
@@ -77,8 +75,7 @@ pub(super) fn incomplete_report(facts: &AccessFacts) -> Option<(Kind, String)> {
         return Some((Kind::Partial, omission.clone()));
     }
     if !has_exact_groups {
-        let detail = "the group memberships from its 0.6.0 agent are unreliable: upgrade the agent";
-        return Some((Kind::OldAgent, detail.to_owned()));
+        return Some((Kind::OldAgent, OLD_AGENT.to_owned()));
     }
     None
 }

@@ -12,9 +12,7 @@ use muster_proto::v1::{
     RefreshAccessResponse,
 };
 use muster_replica::Call;
-use muster_replica::status::require_feature;
 use muster_state::auth::user_name::UserName;
-use muster_state::level::Feature;
 use muster_state::{State, limits};
 use prost::Message as _;
 use tonic::Status;
@@ -149,7 +147,6 @@ pub(super) async fn refresh(
     state: State,
     request: RefreshAccessRequest,
 ) -> Result<RefreshAccessResponse, Status> {
-    require_feature(&state, Feature::AccessReports, "the access report")?;
     let query = Query::new(request.filter.as_ref(), "")?;
     let select = move |view: &View<'_>| {
         let managed = view.members().filter(|(id, _)| view.report(id).is_some());

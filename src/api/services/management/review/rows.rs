@@ -328,8 +328,6 @@ impl<'a> ClusterAccess<'a> {
             self.members_by_group.get(group).and_then(|it| it.get(row.principal.as_str()));
         if membership == Some(&Membership::FromNextLogin) {
             row.from_next_login = true;
-        } else if !self.facts.has_exact_groups {
-            ReviewFinding::UnreliableMembership.add_to(row);
         }
     }
 

@@ -51,11 +51,6 @@ impl Disruptions {
         self.by_region.contains_key(region)
     }
 
-    /// Ordered by region; the empty region stands for the clusters without a region.
-    pub(crate) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
-        self.by_region.iter().map(|(region, it)| (region.as_str(), it.since()))
-    }
-
     /// Since when all regions are disrupted.
     pub(crate) fn fleet(&self) -> Option<LogTime> {
         (self.fleet != LogTime::NEVER).then_some(self.fleet)

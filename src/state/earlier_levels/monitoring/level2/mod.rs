@@ -6,7 +6,6 @@ mod disruption;
 mod event_windows;
 mod group;
 pub(crate) mod heartbeats;
-mod incidents;
 
 use muster_log::MonitoringRecord;
 

@@ -8,7 +8,6 @@ use muster_proto::v1::{
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 use muster_state::rpcs;
-use muster_views::management::old_agents_text;
 use prost::Message;
 use tonic::Status;
 
@@ -169,10 +168,6 @@ fn plan_page<'a>(
     if !context.get("confirmed").is_empty() {
         let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
         page.banner(Tone::Warn, text.to_owned());
-    }
-
-    if let Some(text) = old_agents_text(plan) {
-        page.banner(Tone::Warn, format!("Note that {text}."));
     }
 
     let previous = plan.previous.as_ref().map(policy_facts);
