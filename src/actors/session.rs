@@ -111,12 +111,10 @@ impl Handler<Request<ActivateWithRootToken, String>> for SessionActor {
         _: &mut Self::Context,
     ) -> Self::Result {
         let ActivateWithRootToken(given_token) = request.message;
-        // If the response with a generated token does not arrive, nobody knows the root token. So
-        // `root_token_generated` lets the state accept a repeated activation.
-        let root_token_generated = given_token.is_empty();
         self.issue(request.call, given_token, |root_token_digest| ActivateAuth {
             root_token_digest,
-            root_token_generated,
+            // With it, any caller could replace the token for a few minutes.
+            root_token_generated: false,
         })
     }
 }

@@ -22,7 +22,7 @@ use super::middleware::body::Bodies;
 use super::middleware::metadata_size;
 use super::middleware::rate_limit;
 use super::middleware::request_metrics::MethodMetrics;
-use crate::middleware::{drill, expected_auth, release};
+use crate::middleware::{before_auth, drill, expected_auth, release};
 
 /// The metadata key of the log index at which the response was produced.
 const LOG_INDEX: HeaderName = HeaderName::from_static("muster-log-index");
@@ -174,7 +174,7 @@ impl Router {
             Err(status) => return status.into_http(),
         };
 
-        let responding = match self.admit(rpc, request).await {
+        let responding = match self.admit(rpc, client, request).await {
             Ok(()) => self.services.call(std::mem::take(request)),
             Err(status) => refuse(status),
         };
@@ -186,11 +186,17 @@ impl Router {
     }
 
     /// Receives the body, and checks that this replica serves the RPC at all.
-    async fn admit(&self, rpc: &Rpc, request: &mut Request<Body>) -> Result<(), Status> {
+    async fn admit(
+        &self,
+        rpc: &Rpc,
+        client: Option<IpAddr>,
+        request: &mut Request<Body>,
+    ) -> Result<(), Status> {
         self.bodies.receive(rpc, request).await?;
         release::check(rpc, request.headers())?;
         drill::check(self.server, rpc.path)?;
-        expected_auth::check(self.server, rpc.path).await
+        expected_auth::check(self.server, rpc.path).await?;
+        before_auth::check(self.server, rpc, client, request.headers()).await
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_pachyderm::enterprise_v2::GetStateRequest;
@@ -130,9 +131,14 @@ impl ShowStatus {
         )?;
 
         self.check_group(if self.wait.is_some() { &of_replicas } else { &health })?;
-        fleet.map(drop).map_err(|status| {
-            request_failure(&server, "cannot get the state of the fleet from", &status)
-        })
+        match fleet {
+            Ok(_) => Ok(()),
+            // A new group is healthy before anybody has activated it.
+            Err(status) if ErrorReason::of(&status) == Some(ErrorReason::AuthInactive) => Ok(()),
+            Err(status) => {
+                Err(request_failure(&server, "cannot get the state of the fleet from", &status))
+            }
+        }
     }
 
     fn check_group(&self, health: &GroupHealth) -> Result<(), Failure> {

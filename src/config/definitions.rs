@@ -390,7 +390,7 @@ settings! {
          Notifications link to it, and the console accepts requests from it.",
     ),
     NO_JSON_API = switch("no-json-api", "Whether to disable the JSON API at /api of login-listen."),
-    INSECURE = switch("insecure", "Whether to allow plaintext connections from other hosts."),
+    INSECURE = switch("insecure", "Whether other hosts may connect in plaintext, and use the server before auth is active."),
     OWN_ADDRESS = list(
         "own-address",
         "ADDRESS",

@@ -73,7 +73,7 @@ pub struct ClientDocument {
     id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
-    #[serde(alias = "redirectUris", skip_serializing_if = "Vec::is_empty")]
+    #[serde(alias = "redirectUris", alias = "redirectURIs", skip_serializing_if = "Vec::is_empty")]
     redirect_uris: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     secret: String,

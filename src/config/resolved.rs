@@ -56,6 +56,8 @@ pub struct Config {
     /// With it, other replicas can join automatically.
     pub auto_join_token: Option<Secret>,
     pub promote_after: Duration,
+    /// Other hosts may use plaintext, and everything while auth is off.
+    pub insecure: bool,
     pub defer_finalization: bool,
     pub notify_root_token: bool,
     pub replace_after: Duration,
@@ -239,6 +241,8 @@ pub struct PachydermEnvironment {
     pub enterprise_secret: Option<Secret>,
     /// `ACTIVATE_AUTH`. Without it, only a root token from a file is read of the next three.
     pub activates_auth: bool,
+    /// `ACTIVATE_AUTH` is not set, so the root token activates auth as soon as there is a license.
+    pub activates_with_license: bool,
     /// `AUTH_ROOT_TOKEN`: the only root token.
     pub root_token: Option<Secret>,
     /// `AUTH_CLUSTER_RBAC`: all cluster roles by principal.

@@ -7,6 +7,7 @@ pub mod connectors;
 pub mod device_client;
 pub mod issuer;
 pub mod keys;
+pub mod lockouts;
 pub mod oidc_client;
 pub mod oidc_config;
 pub mod pkce;

@@ -7,10 +7,12 @@ use muster_base::secrets::data_key::{DataKey, SecretEncryptionError};
 use muster_log as log;
 use muster_pachyderm::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use muster_text::go_duration;
+use muster_text::variable;
 use url::Url;
 
 use super::issuer::Issuer;
 use super::secrets::{encrypt_client_secret, encrypt_connector_config};
+use crate::connectors::ConnectorSet;
 use crate::connectors::{Connector, ConnectorConfigError, ConnectorOptions};
 use crate::{connectors, protobuf_struct};
 
@@ -27,7 +29,7 @@ pub enum ValidationError {
     #[error("{0}")]
     MissingField(&'static str),
     #[error("{0}")]
-    IgnoredRestrictions(String),
+    Unsafe(String),
     #[error(transparent)]
     Connector(#[from] ConnectorConfigError),
     #[error(transparent)]
@@ -68,44 +70,25 @@ fn is_issuer(text: &str) -> bool {
 pub struct CheckedConnector {
     pub record: log::Connector,
     pub connector: Connector,
-    /// The keys whose values look like `$NAME`.
-    keys_with_variables: Vec<String>,
 }
 
 impl CheckedConnector {
-    /// For a configuration that is not stored yet.
-    pub fn require_effective_restrictions(&self) -> Result<(), ValidationError> {
-        match self.connector.ignored_restrictions() {
-            [] => Ok(()),
-            ignored => Err(ValidationError::IgnoredRestrictions(ignored.join("; "))),
-        }
+    /// Refuses a connector that would admit more people than it names beside the `stored` ones.
+    pub fn require_no_faults(&self, stored: &ConnectorSet) -> Result<(), ValidationError> {
+        let faults = stored.faults_after(&self.record.id, &self.connector);
+        if faults.is_empty() { Ok(()) } else { Err(ValidationError::Unsafe(faults.join("; "))) }
     }
 
     /// Warnings for the administrator about a valid configuration. `issuer` is this server's own,
-    /// or empty. `has_others` is whether there are other connectors.
-    pub fn warnings(&self, issuer: &str, has_others: bool) -> Vec<String> {
+    /// or empty.
+    pub fn warnings(&self, issuer: &str) -> Vec<String> {
         let mut warnings = self.connector.warnings().to_vec();
-        warnings.extend_from_slice(self.connector.ignored_restrictions());
         if let Some(redirect) = self.connector.required_redirect_uri()
             && let Some(callback) = callback_url(issuer)
             && redirect != callback
         {
             warnings
                 .push(format!("redirectURI is wrong: every sign-in fails until it is {callback}"));
-        }
-        for key in &self.keys_with_variables {
-            warnings.push(format!(
-                "{key} looks like a variable, which Dex would expand, but Muster does not: write the \
-                 value itself"
-            ));
-        }
-        let missing = self.connector.missing_restrictions();
-        if has_others && !missing.is_empty() {
-            warnings.push(format!(
-                "the operator of this identity provider can sign in as any user of the other \
-                 connectors, administrators included: set {}",
-                missing.join(" and ")
-            ));
         }
         warnings
     }
@@ -142,19 +125,7 @@ pub fn check_connector(
         r#type: given.r#type,
         version: given.config_version,
     };
-    Ok(CheckedConnector { record, connector, keys_with_variables: keys_with_variables(&config) })
-}
-
-/// Only names in capitals count, because a password may well start with a dollar sign.
-fn keys_with_variables(config: &str) -> Vec<String> {
-    let is_variable = |value: &str| {
-        let name = value.strip_prefix('$').unwrap_or_default().trim_matches(['{', '}']);
-        name.starts_with(|first: char| first.is_ascii_uppercase())
-            && name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_')
-    };
-    let settings: serde_json::Map<_, _> = serde_json::from_str(config).unwrap_or_default();
-    let found = settings.into_iter().filter(|(_, value)| value.as_str().is_some_and(is_variable));
-    found.map(|(key, _)| key).collect()
+    Ok(CheckedConnector { record, connector })
 }
 
 fn require_field(value: &str, message: &'static str) -> Result<(), ValidationError> {
@@ -200,6 +171,9 @@ pub fn check_client(
 ) -> Result<log::OidcClient, ValidationError> {
     require_field(&given.name, "no client name specified")?;
     require_field(&given.id, "no client id specified")?;
+    if variable::is_unexpanded(&given.secret) {
+        return Err(ValidationError::Unsafe(format!("the client secret {}", variable::UNEXPANDED)));
+    }
 
     Ok(log::OidcClient {
         secret_sealed: encrypt_client_secret(&given.id, &given.secret, key)?,
@@ -242,13 +216,6 @@ mod tests {
         let options = ConnectorOptions { allow_mocks: true, roots, clock: Arc::new(SystemClock) };
         let key = DataKey::from_text(&"k".repeat(32));
         check_connector(given, &options, key.as_ref()).map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn only_values_that_dex_would_take_for_variables_are_named() {
-        let config =
-            json!({"a": "$LDAP_PW", "b": "${PW2}", "c": "$ecret", "d": "$", "e": "PW", "f": 1});
-        assert_eq!(keys_with_variables(&config.to_string()), ["a", "b"]);
     }
 
     #[test]
@@ -300,9 +267,9 @@ mod tests {
 
     #[test]
     fn warnings_need_no_network() {
-        let warnings = |kind: &str, config: serde_json::Value, has_others| {
+        let warnings = |kind: &str, config: serde_json::Value| {
             let given = IdpConnector { r#type: kind.to_owned(), ..mock(&config.to_string()) };
-            check_connector_config(given).unwrap().warnings("https://id.example/dex/", has_others)
+            check_connector_config(given).unwrap().warnings("https://id.example/dex/")
         };
         let oidc = |more: &[(&str, serde_json::Value)]| {
             let mut config = json!({"issuer": "https://other.example", "clientID": "muster"});
@@ -311,23 +278,18 @@ mod tests {
             }
             config
         };
-        assert_eq!(warnings("oidc", oidc(&[]), false), Vec::<String>::new());
+        assert_eq!(warnings("oidc", oidc(&[])), Vec::<String>::new());
         let right = [("redirectURI", json!("https://id.example/dex/callback"))];
-        assert_eq!(warnings("oidc", oidc(&right), false), Vec::<String>::new());
+        assert_eq!(warnings("oidc", oidc(&right)), Vec::<String>::new());
         let wrong =
             [("redirectURI", json!("https://id.example/callback")), ("clientId2", json!(1))];
-        let said = warnings("oidc", oidc(&wrong), false);
+        let said = warnings("oidc", oidc(&wrong));
         assert_eq!(said.len(), 2, "{said:?}");
         assert!(said[0].contains("\"clientId2\" is unknown"), "{said:?}");
         assert!(said[1].ends_with("until it is https://id.example/dex/callback"), "{said:?}");
 
-        let said = warnings("oidc", oidc(&[("insecureEnableGroups", json!(true))]), true);
-        assert!(said[0].ends_with("set allowedEmailDomains and groupPrefix"), "{said:?}");
-        let bound = [("allowedEmailDomains", json!(["other.example"]))];
-        assert_eq!(warnings("oidc", oidc(&bound), true), Vec::<String>::new());
-
         let users = json!({"baseDN": "example.com", "username": "uid"});
-        let said = warnings("ldap", json!({"host": "h", "userSearch": users}), false);
+        let said = warnings("ldap", json!({"host": "h", "userSearch": users}));
         assert!(said[0].starts_with("userSearch.baseDN must be a distinguished name"), "{said:?}");
     }
 
@@ -338,8 +300,7 @@ mod tests {
             "redirectURI": "https://h:8443/a/b/callback",
         });
         let given = IdpConnector { r#type: "oidc".to_owned(), ..mock(&config.to_string()) };
-        let warnings =
-            check_connector_config(given).unwrap().warnings("https://h:8443/a//b/", false);
+        let warnings = check_connector_config(given).unwrap().warnings("https://h:8443/a//b/");
         assert_eq!(warnings, Vec::<String>::new());
     }
 

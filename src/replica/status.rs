@@ -14,6 +14,7 @@ use muster_base::net::rate_limits::retry;
 use muster_log::{LicenseState, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 use muster_state::level::HOW_TO_RAISE;
+use muster_text::variable;
 use tonic::{Code, Status};
 
 use super::staleness;
@@ -432,6 +433,14 @@ fn not_authorized_message(rejection: &Rejection) -> String {
 
 fn type_name(rejection: &Rejection) -> &'static str {
     ResourceType::try_from(rejection.resource_type).unwrap_or_default().as_str_name()
+}
+
+/// Refuses a secret that is an unexpanded variable. `what` names it for the user.
+pub fn require_expanded(what: &str, secret: &str) -> Result<(), Status> {
+    if variable::is_unexpanded(secret) {
+        return Err(Status::invalid_argument(format!("{what} {}", variable::UNEXPANDED)));
+    }
+    Ok(())
 }
 
 /// The status of a request without a required field.

@@ -18,6 +18,7 @@ mod read;
 mod rfc3339;
 mod short_duration;
 pub mod shorten;
+pub mod variable;
 pub mod yaml;
 
 pub use anchor::heading_anchor;

@@ -56,7 +56,10 @@ fn classify(status: &Status) -> (StatusCode, &'static str) {
         }
         ErrorReason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         // The JSON API names these by their code or their rejection.
-        ErrorReason::IncidentResolved | ErrorReason::TokenRevoked | ErrorReason::UserLocked => {
+        ErrorReason::AuthInactive
+        | ErrorReason::IncidentResolved
+        | ErrorReason::TokenRevoked
+        | ErrorReason::UserLocked => {
             return by_code;
         }
     };

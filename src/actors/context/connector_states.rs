@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use muster_identity::connectors::{CheckReport, Connector, ConnectorOptions};
+use muster_identity::connectors::{ConnectorError, ConnectorSet};
 use muster_identity::validation::callback_url;
 use muster_log as log;
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
@@ -255,6 +256,9 @@ impl ConnectorStates {
 
         let checks = self.due(&state, interval).into_iter().map(async |record| {
             let report = match self.cache.open(record, key) {
+                Ok(connector) if server.admits_nobody(&state, &record.id, &connector) => {
+                    CheckReport::failed("use the configuration", ConnectorError::AdmitsNobody)
+                }
                 Ok(connector) => connector.check(callback.as_deref(), None).await,
                 Err(error) => CheckReport::failed("read the configuration", error),
             };
@@ -295,6 +299,17 @@ impl ServerContext {
     /// None if this replica cannot decrypt the configuration, or finds it invalid.
     pub fn open_connector(&self, record: &log::Connector) -> Option<Connector> {
         self.connector_states.cache.open(record, self.data_key()?).ok()
+    }
+
+    /// The connectors for people that this replica can open.
+    pub fn connector_set(&self, state: &State) -> ConnectorSet {
+        let records = state.identity().connectors().for_people();
+        records.filter_map(|it| Some((it.id.clone(), self.open_connector(it)?))).collect()
+    }
+
+    /// Whether a stored connector has a fault, alone or beside the others.
+    pub fn admits_nobody(&self, state: &State, id: &str, connector: &Connector) -> bool {
+        !self.connector_set(state).faults_of(id, connector).is_empty()
     }
 }
 

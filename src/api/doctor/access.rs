@@ -1,8 +1,12 @@
 //! Checks of who can use Muster and its clusters.
 
+use std::time::Duration;
+
+use muster_actors::context::ServerContext;
 use muster_actors::directory::gaps::{problem_of, wording};
 use muster_config::Config;
-use muster_identity::connectors::job::JobConnector;
+use muster_identity::lockouts::{self, Lockout};
+use muster_identity::secrets::decrypt_client_secret;
 use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
 use muster_state::State;
@@ -17,6 +21,7 @@ use url::Url;
 use super::{Facts, advice, clusters, critical, warning};
 use crate::services::license::reachable_address;
 
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
 const PACHCTL_REDIRECT: &str = "http://localhost:30657/authorization-code/callback";
 const PACHCTL_LOGIN_PORT: u16 = 30657;
 
@@ -210,23 +215,39 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     state.directory_view().locks_by_address_only().into_iter().map(finding).collect()
 }
 
-pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
-    let mut findings = Vec::new();
-    for record in state.identity().connectors().iter() {
-        let Some(connector) = server.open_connector(record) else { continue };
-        let forks = connector.for_jobs().and_then(JobConnector::fork_warning);
-        let ineffective =
-            connector.ignored_restrictions().iter().chain(connector.empty_restrictions());
-        for text in ineffective.map(String::as_str).chain(forks) {
-            findings.push(warning(
-                &format!("Connector {}: {text}.", record.id),
-                "Correct the connector's configuration, and check in the audit log who has signed \
-                 in through it.",
-                &format!("muster connector describe {}", quote(&record.id)),
-            ));
+pub(super) fn restrictions(facts: &Facts) -> Vec<DoctorFinding> {
+    let Facts { server, state, .. } = facts;
+    let records = state.identity().connectors().iter();
+    let connectors = records.filter_map(|it| Some((it.id.clone(), server.open_connector(it)?)));
+    let secrets = state.identity().clients().iter().filter_map(|client| {
+        Some((client.id.clone(), decrypt_client_secret(client, server.data_key()?).ok()?))
+    });
+
+    let mut found = lockouts::stored(state, &connectors.collect(), secrets);
+    found.extend_from_slice(&facts.shared_addresses);
+    let finding = |lockout: &Lockout| {
+        let (text, remedy) = (lockout.text(), lockout.remedy());
+        match lockout {
+            Lockout::Connector { id, .. } => {
+                critical(&text, remedy, &format!("muster connector describe {}", quote(id)))
+            }
+            Lockout::ClientSecret { id } => {
+                critical(&text, remedy, &format!("muster idp rotate-client-secret {}", quote(id)))
+            }
+            Lockout::UnverifiedAccount { address, .. } | Lockout::SharedAddress { address, .. } => {
+                warning(&text, remedy, &format!("muster user describe {}", quote(address)))
+            }
         }
-    }
-    findings
+    };
+    found.iter().map(finding).collect()
+}
+
+/// A directory that does not answer is the finding of another check.
+pub(super) async fn shared_addresses(server: &ServerContext, state: &State) -> Vec<Lockout> {
+    let connectors = server.connector_set(state);
+    let asking =
+        tokio::time::timeout(DIRECTORY_TIMEOUT, lockouts::in_directories(state, &connectors));
+    asking.await.map(|(found, _)| found).unwrap_or_default()
 }
 
 pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {

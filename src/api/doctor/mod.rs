@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use muster_actors::context::ServerContext;
 use muster_backup::BackupName;
 use muster_config::Config;
+use muster_identity::lockouts::Lockout;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
 use muster_replica::{Call, CallError};
@@ -40,6 +41,7 @@ struct Facts {
     members_by_bundle: BTreeMap<String, Vec<String>>,
     /// The newest backup of each other group that competes for `latest` in this group's destination.
     other_backups: Vec<BackupName>,
+    shared_addresses: Vec<Lockout>,
 }
 
 struct Check {
@@ -83,7 +85,7 @@ const CHECKS: &[Check] = &[
     Check {
         name: "restrictions",
         subject: "Sign-in restrictions",
-        passed_text: "All configured restrictions are enforced",
+        passed_text: "No connector, account or client is refused for its settings",
         goal: "No connector has a restriction without effect",
         find: access::restrictions,
     },
@@ -291,7 +293,9 @@ pub(crate) async fn examine(
     let single_addresses = availability::single_addresses(&state, &group).await;
     let other_backups = availability::other_backups(server).await;
     let hosts_without_certificate = joins::hosts_without_certificate(&server.config, &group).await;
+    let shared_addresses = access::shared_addresses(server, &state).await;
     let facts = Facts {
+        shared_addresses,
         hosts_without_certificate,
         other_backups,
         server,

@@ -62,14 +62,6 @@ impl AuditedRequest {
             return None;
         }
         let noteworthy = needed_record(self.rpc.audit, &self.origin, self.token.as_ref(), response);
-        if noteworthy.is_none() && is_served(response) && self.uses_new_root_token() {
-            return Some(call_record(
-                &self.origin,
-                self.token.as_ref(),
-                String::new(),
-                String::new(),
-            ));
-        }
         if noteworthy.is_none() && is_root_sign_in {
             // A read does not wait for this record.
             let resource = "sign-in with the root token".to_owned();
@@ -101,16 +93,6 @@ impl AuditedRequest {
         }
         let is_first_use = notifies && self.server.replica.report_root_token(self.server.delays());
         is_sign_in || is_first_use
-    }
-
-    /// Whether this is the first use of the root token. It must be recorded even for a read: after
-    /// it, a repeated activation of auth must not replace the token.
-    fn uses_new_root_token(&self) -> bool {
-        let Some(token) = &self.token else { return false };
-        self.server.reader.with_local(|state| {
-            let auth = state.auth();
-            auth.has_unused_root() && auth.is_unused_root(&secret::token_digest(token.as_bytes()))
-        })
     }
 
     /// Records changes and reads of secrets before the response. Denied reads and denials of

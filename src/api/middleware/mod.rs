@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod audit;
+pub(crate) mod before_auth;
 pub(crate) mod body;
 pub(crate) mod concurrency;
 pub(crate) mod drill;

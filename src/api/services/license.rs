@@ -18,7 +18,9 @@ use muster_pachyderm::license_v2::{
 };
 use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
+use muster_replica::status::require_expanded;
 use muster_state::State;
+use muster_state::fleet::OWN_ID;
 use muster_state::fleet::{Cluster, Fleet};
 use muster_types::heartbeat_metadata;
 use muster_views::user_address::is_public;
@@ -27,6 +29,7 @@ use tonic::{Request, Response, Status};
 
 use super::{heartbeat, id_conflicts};
 use crate::middleware::admission::RequestAdmission;
+use crate::middleware::before_auth;
 use crate::times::check_time;
 use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 
@@ -91,8 +94,13 @@ impl Api for LicenseService {
         request: Request<AddClusterRequest>,
     ) -> Result<Response<AddClusterResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
+        if request.get_ref().id != OWN_ID {
+            let is_forwarded = request.metadata().contains_key(before_auth::FORWARDED);
+            before_auth::require_auth(self.server, call.origin.client(), is_forwarded).await?;
+        }
         let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
         let request = request.into_inner();
+        require_expanded("the cluster secret", &request.secret)?;
         let cluster = ClusterRegistration {
             id: request.id,
             address: request.address,
@@ -144,6 +152,7 @@ impl Api for LicenseService {
         let (_permit, call) = self.admission.admit(&request)?;
         let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
         let request = request.into_inner();
+        require_expanded("the cluster secret", &request.secret)?;
         let cluster = ClusterRegistration {
             id: request.id,
             address: request.address,

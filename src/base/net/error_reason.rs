@@ -8,6 +8,7 @@ const METADATA_KEY: &str = "muster-reason";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorReason {
+    AuthInactive,
     DiskFull,
     IncidentResolved,
     IssuerFailed,
@@ -21,7 +22,8 @@ pub enum ErrorReason {
 }
 
 impl ErrorReason {
-    const ALL: [ErrorReason; 10] = [
+    const ALL: [ErrorReason; 11] = [
+        ErrorReason::AuthInactive,
         ErrorReason::DiskFull,
         ErrorReason::IncidentResolved,
         ErrorReason::IssuerFailed,
@@ -36,6 +38,7 @@ impl ErrorReason {
 
     pub fn name(self) -> &'static str {
         match self {
+            ErrorReason::AuthInactive => "AUTH_INACTIVE",
             ErrorReason::DiskFull => "DISK_FULL",
             ErrorReason::IncidentResolved => "INCIDENT_RESOLVED",
             ErrorReason::IssuerFailed => "ISSUER_FAILED",

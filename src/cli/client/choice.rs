@@ -13,7 +13,7 @@ use super::connect::{Invocation, Server};
 use super::connection::{Connection, Source};
 use super::dial::{self, CacheScope};
 use super::remote::CONNECT_TIMEOUT;
-use super::target::{Target, context_target, target, warn_of_token_for_another_server};
+use super::target::{Target, context_target, target};
 use crate::client::config::{ConfigFile, ContextKind, NamedContext};
 use crate::output::{self, Failure};
 
@@ -103,12 +103,15 @@ impl Choice<'_> {
         let mut server = dialed.map_err(|error| self.failure(&error, Some(&context.name)))?;
         self.report(&server, &format!(" of the context {}", context.name));
 
-        if is_redirected && self.is_known_as_another_server(&context, &server) {
+        if is_redirected && !self.is_server_of(&context, &server).await {
+            if !context.context.session_token.is_empty() && flags.token_file.is_none() {
+                output::write_stderr_line(&format!(
+                    "the token of the context {} is not sent to {} (PACHD_ADDRESS), which is another server",
+                    context.name, server.address
+                ));
+            }
             server.set_token(&flags.token()?)?;
             return Ok(server);
-        }
-        if is_redirected {
-            warn_of_token_for_another_server(&context, &server.address);
         }
         server.use_context(context)?;
         if flags.token_file.is_some() {
@@ -245,6 +248,26 @@ impl Choice<'_> {
 
     fn known_replicas(&self, address: &Address) -> Option<KnownReplicas> {
         dial::known_replicas(&self.invocation.environment, address)
+    }
+
+    /// Whether the token of a context belongs to the server that `PACHD_ADDRESS` names.
+    async fn is_server_of(
+        &self,
+        NamedContext { context, .. }: &NamedContext,
+        server: &Server,
+    ) -> bool {
+        let address: Option<Address> = context.pachd_address.parse().ok();
+        if address.as_ref() == Some(&server.address) {
+            return true;
+        }
+        if let Some(known) = address.as_ref().and_then(|address| self.known_replicas(address)) {
+            return known.server_id == server.server_id();
+        }
+        if context.cluster_deployment_id.is_empty() {
+            // Such a context has no server of its own yet.
+            return address.is_none();
+        }
+        server.deployment_id().await.is_ok_and(|id| id == context.cluster_deployment_id)
     }
 
     fn is_known_as_another_server(&self, context: &NamedContext, server: &Server) -> bool {

@@ -14,6 +14,7 @@ use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_proto::v1::SaveSnapshotRequest;
 use muster_proto::v1::audit_client::AuditClient;
 use muster_proto::v1::backup_client::BackupClient;
 use muster_proto::v1::console_client::ConsoleClient;
@@ -25,6 +26,7 @@ use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::provider_client::ProviderClient;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_proto::v1::restore_client::RestoreClient;
+use prost::bytes::Bytes;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -181,6 +183,17 @@ impl Server {
     pub(super) fn continue_over(&mut self, other: Server) {
         self.channel = other.channel;
         self.found = other.found;
+    }
+
+    /// The content of a new snapshot. `on_received` gets the number of bytes so far.
+    pub async fn download_snapshot(&self, on_received: impl Fn(u64)) -> Result<Bytes, Status> {
+        let mut chunks = self.call(self.replica().fetch_snapshot(SaveSnapshotRequest {})).await?;
+        let mut content = Vec::new();
+        while let Some(chunk) = chunks.message().await? {
+            content.extend(chunk.content);
+            on_received(u64::try_from(content.len()).unwrap_or_default());
+        }
+        Ok(Bytes::from(content))
     }
 
     /// Keeps all further requests at the replica that has answered first.

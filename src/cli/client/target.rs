@@ -77,20 +77,6 @@ fn environment_target(text: &str, environment: &Environment) -> Result<Target, F
     Ok(Target { address, roots })
 }
 
-/// `PACHD_ADDRESS` changes the server but not the token, as in pachctl.
-pub(super) fn warn_of_token_for_another_server(
-    NamedContext { name, context }: &NamedContext,
-    address: &Address,
-) {
-    let is_same = context.pachd_address.parse::<Address>().is_ok_and(|stored| stored == *address);
-    if !context.session_token.is_empty() && !is_same {
-        output::write_stderr_line(&format!(
-            "warning: PACHD_ADDRESS: {address} receives the session token of the context {name}, \
-             which is for another server"
-        ));
-    }
-}
-
 pub(crate) fn context_target(
     NamedContext { name, context }: &NamedContext,
 ) -> Result<Target, Failure> {

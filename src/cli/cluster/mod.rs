@@ -2,7 +2,9 @@
 
 pub(crate) mod ca;
 pub(crate) mod change;
+pub(crate) mod close;
 pub(crate) mod condition;
+mod default_roles;
 pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod effects;
@@ -56,6 +58,8 @@ pub(crate) enum Cluster {
     Update(Box<update::Update>),
     /// Delete a cluster with its OIDC clients, after showing a plan.
     Delete(Box<delete::Delete>),
+    /// Take Pachyderm's default roles from all users, so that they have only those that somebody grants.
+    Close(Box<close::Close>),
     /// Set and remove labels of clusters.
     Label(Box<label::Label>),
     /// List the events of the fleet, the newest last.
@@ -99,6 +103,7 @@ pub(crate) async fn run(command: Cluster, invocation: &Invocation) -> Result<(),
         Cluster::Report(command) => command.run(invocation).await,
         Cluster::Outage(command) => command.run(invocation).await,
         Cluster::EnrollmentToken(command) => Box::pin(command.run(invocation)).await,
+        Cluster::Close(command) => Box::pin(command.run(invocation)).await,
         Cluster::RotateSecrets(command) => Box::pin(command.run(invocation)).await,
         Cluster::Ca(command) => Box::pin(command.run(invocation)).await,
     }

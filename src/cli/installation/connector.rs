@@ -8,6 +8,7 @@ use muster_base::runtime::clock::SystemClock;
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_identity::connectors::ConnectorOptions;
+use muster_identity::connectors::ConnectorSet;
 use muster_identity::validation;
 use serde_json::{Value, json};
 
@@ -29,8 +30,10 @@ pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value
     let key = DataKey::from_text(&hex::encode(entropy::bytes::<32>()));
     let checked = validation::check_connector(connector.clone(), &options, key.as_ref());
     let checked = checked.map_err(|error| invalid(error.to_string()))?;
-    checked.require_effective_restrictions().map_err(|error| invalid(error.to_string()))?;
-    for warning in checked.warnings(&format!("{}/dex", site.url.origin), false) {
+    checked
+        .require_no_faults(&ConnectorSet::default())
+        .map_err(|error| invalid(error.to_string()))?;
+    for warning in checked.warnings(&format!("{}/dex", site.url.origin)) {
         output::write_stderr_line(&format!("warning: {name}: {warning}"));
     }
 

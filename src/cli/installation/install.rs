@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster_base::secrets::data_key::DataKey;
 use muster_cluster::folder::stored_format;
 use muster_views::shell::quote;
 use toml::Table;
@@ -19,6 +20,7 @@ use super::target::{DataKeyUse, Plan, Target};
 use super::{environment, moved_hosts, settings};
 use crate::output::{self, Exit, Failure};
 use crate::own_program;
+use crate::upgrade::lockouts::{Acceptance, NewSettings};
 
 const CORRECT_FILES: &str = "correct the files of the installation, and run muster bundle";
 
@@ -43,6 +45,8 @@ pub(crate) struct Install {
     /// voters, and give up after a minute.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    lockouts: Acceptance,
 }
 
 impl Install {
@@ -119,6 +123,19 @@ impl Install {
         self.restore.as_ref().map(|backup| format!("--restore={backup}"))
     }
 
+    /// This command has no token, so it reads the data of the replica itself.
+    async fn check_lockouts(&self, target: &Target, wanted: &Table) -> Result<(), Failure> {
+        let key = muster_text::read(&target.config.join("data-key")).ok();
+        let key = key.and_then(|text| DataKey::from_text(&text));
+        let issuer_ca = Some(settings::text(wanted, "issuer-ca")).filter(|file| !file.is_empty());
+        let settings = NewSettings {
+            is_insecure: wanted.get("insecure").and_then(toml::Value::as_bool) == Some(true),
+            issuer_ca: issuer_ca.map(|file| target.config.join(file)),
+            ..NewSettings::default()
+        };
+        self.lockouts.check_folder(&target.data, key.as_ref(), &settings).await
+    }
+
     async fn install_service(
         &self,
         target: &Target,
@@ -135,6 +152,9 @@ impl Install {
             others.retain(|host| host.name != plan.replica());
             let stored_level = stored_format(&target.data);
             Box::pin(LocalReplica::of(&wanted).check_release_of(&others, stored_level)).await?;
+            if had_replica && running.is_older_release(stored_level).await {
+                self.check_lockouts(target, &wanted).await?;
+            }
 
             if let Some(folder) = settings::backup_folder(&wanted) {
                 systemd::prepare_backup_folder(folder, owner)?;

@@ -2,6 +2,7 @@
 //! can do without it.
 
 mod finalize;
+pub(crate) mod lockouts;
 mod presence;
 mod rolling;
 pub(crate) mod skipping;
@@ -19,6 +20,7 @@ use crate::client::connect::Invocation;
 /// Upgrade or restart the replicas without an outage.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Upgrade {
+    Check(lockouts::Check),
     Run(rolling::Run),
     Finalize(finalize::Finalize),
     Prepare(statefulset::Prepare),
@@ -26,6 +28,7 @@ pub(crate) enum Upgrade {
 
 pub(crate) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(), Failure> {
     match command {
+        Upgrade::Check(command) => Box::pin(command.run(invocation)).await,
         Upgrade::Run(command) => command.run(invocation).await,
         Upgrade::Finalize(command) => command.run(invocation).await,
         Upgrade::Prepare(command) => command.run(invocation).await,

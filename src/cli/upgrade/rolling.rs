@@ -11,6 +11,7 @@ use muster_views::upgrade::PendingUpgrade;
 use tokio::process::Command;
 use tokio::time::Instant;
 
+use super::lockouts::{Acceptance, NewSettings};
 use super::{not_healthy, obstacles, skipping};
 use crate::client::connect::Invocation;
 use crate::client::group_wait::wait_for_group;
@@ -31,6 +32,8 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration::parse)]
     timeout: Duration,
     #[command(flatten)]
+    lockouts: Acceptance,
+    #[command(flatten)]
     connection: Connection,
     /// The command, which must return after the restart. `{name}` is replaced by the name of the
     /// replica, and `{host}` by the host of its peer address.
@@ -43,6 +46,8 @@ impl Run {
         let mut done = BTreeSet::new();
         let mut group = self.wait_healthy(invocation, Duration::ZERO).await?;
         skipping::check_group(&group)?;
+        let server = self.connection.connect(invocation).await?;
+        self.lockouts.check_group(&server, &group, &NewSettings::unchanged(&server)).await?;
         while let Some(replica) = next_replica(&group, &done).cloned() {
             let name = escape(&replica.name);
             output::data(&format!("restarting {name}\n"))?;

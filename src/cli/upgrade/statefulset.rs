@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use muster_base::net::error_reason::ErrorReason;
+use muster_config::{Flags, Settings};
 use muster_proto::v1::{GroupStatus, TakeRestartLeaseRequest, TransferLeaderRequest};
 use muster_state::level::NEWEST;
 use muster_text::escape::escape;
 use muster_text::go_duration;
 use muster_views::group_health::Redundancy;
 use tokio::time::Instant;
+use tonic::Status;
 
+use super::lockouts::{Acceptance, NewSettings};
 use super::presence::{self, Presence};
 use super::update_check::{UpdateCheck, Verdict};
 use super::{not_healthy, obstacles, skipping};
@@ -80,6 +84,8 @@ pub(crate) struct Prepare {
     #[arg(long, env = "MUSTER_UPGRADE_HAS_GUARD")]
     has_guard: bool,
     #[command(flatten)]
+    lockouts: Acceptance,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -96,9 +102,12 @@ impl Prepare {
         // The update may be the one that creates their Secrets.
         self.connection.ignore_missing_files();
         output::data(&format!("checking the group of {}\n", escape(&self.statefulset)))?;
-        let Some(group) = self.find_group(invocation).await? else { return Ok(()) };
+        let Some((server, group)) = self.find_group(invocation).await? else { return Ok(()) };
         check_feature_level(&group)?;
         skipping::check_group(&group)?;
+        if health_of(&group).leader.is_some() {
+            self.lockouts.check_group(&server, &group, &new_settings()).await?;
+        }
         let mut check = UpdateCheck::new(&self.statefulset, self.pod_revision.clone());
         self.check_scale_down(&check, &group)?;
 
@@ -151,13 +160,16 @@ impl Prepare {
     }
 
     /// `None` if no replica serves: the update cannot cause an outage then, and may end one.
-    async fn find_group(&self, invocation: &Invocation) -> Result<Option<GroupStatus>, Failure> {
+    async fn find_group(
+        &self,
+        invocation: &Invocation,
+    ) -> Result<Option<(Server, GroupStatus)>, Failure> {
         let started = Instant::now();
         let addresses = self.connection.addresses()?;
         let mut attempts = 0;
         loop {
             let failure = match observe_group(&self.connection, invocation).await {
-                Ok((_, group)) => return Ok(Some(group)),
+                Ok(found) => return Ok(Some(found)),
                 Err(failure) => failure,
             };
             attempts += 1;
@@ -223,6 +235,7 @@ impl Prepare {
                 output::data("took the restart lease\n")?;
             }
             Ok(response) => return Ok(Some(response.obstacle)),
+            Err(status) if lacks_auth(&status) => (),
             Err(status) => {
                 return Ok(Some(
                     request_failure(server, "cannot take the restart lease at", &status).summary(),
@@ -245,6 +258,16 @@ impl Prepare {
         let commands: Vec<String> = surplus.chunks(2).map(remove).collect();
         Err(Failure::new(what).hint(commands.join("; ")))
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the hook has the variables of the new replicas")]
+fn new_settings() -> NewSettings {
+    NewSettings::of(&Settings::merge(&Flags::default(), &|name| std::env::var(name).ok()))
+}
+
+/// A group without auth refuses this pod, but has no users either who would notice an election.
+fn lacks_auth(status: &Status) -> bool {
+    ErrorReason::of(status) == Some(ErrorReason::AuthInactive)
 }
 
 fn check_values() -> Result<(), Failure> {
@@ -286,11 +309,11 @@ async fn lead_with_last_pod(
         return Ok(());
     }
     let request = TransferLeaderRequest { to: last.id.clone() };
-    server
-        .call(server.replica().transfer_leader(request))
-        .await
-        .map_err(|status| request_failure(server, "cannot transfer the leadership of", &status))?;
-    output::data(&format!("transferred leadership to {}\n", escape(&last.name)))
+    match server.call(server.replica().transfer_leader(request)).await {
+        Ok(_) => output::data(&format!("transferred leadership to {}\n", escape(&last.name))),
+        Err(status) if lacks_auth(&status) => Ok(()),
+        Err(status) => Err(request_failure(server, "cannot transfer the leadership of", &status)),
+    }
 }
 
 fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {

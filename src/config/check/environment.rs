@@ -2,11 +2,14 @@
 //! secret.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use muster_state::secret::without_line_break;
+use muster_text::variable;
 
 use super::Check;
 use crate::auth_config::AuthConfig;
+use crate::definitions as setting;
 use crate::resolved::PachydermEnvironment;
 use crate::roles;
 use crate::secret::Secret;
@@ -20,6 +23,17 @@ impl PachydermEnvironment {
     /// Parses the variables of a running replica again.
     pub fn read(settings: &Settings) -> PachydermEnvironment {
         Check::of_variables(settings).environment()
+    }
+}
+
+/// For a caller that cannot check all settings, because their files are elsewhere.
+impl Settings {
+    pub fn is_insecure(&self) -> bool {
+        Check::of_variables(self).switch(setting::INSECURE)
+    }
+
+    pub fn issuer_ca(&self) -> Option<PathBuf> {
+        self.values(setting::ISSUER_CA).last().map(PathBuf::from)
     }
 }
 
@@ -65,9 +79,12 @@ impl Check<'_> {
         };
 
         environment.activates_auth = self.activate_auth();
-        if environment.activates_auth || self.settings.has_file_for("AUTH_ROOT_TOKEN") {
+        let has_file = self.settings.has_file_for("AUTH_ROOT_TOKEN");
+        let is_undecided = self.pachyderm("ACTIVATE_AUTH").is_none_or(|given| given.is_empty());
+        if environment.activates_auth || has_file || is_undecided {
             environment.root_token = self.pachyderm_secret("AUTH_ROOT_TOKEN");
         }
+        environment.activates_with_license = is_undecided && environment.root_token.is_some();
         if environment.activates_auth {
             environment.cluster_roles = self.cluster_roles();
             environment.auth_config = self.auth_config();
@@ -82,12 +99,22 @@ impl Check<'_> {
         if given.trim().is_empty() {
             self.warnings.push(format!("{name} has only white space: set it to a secret"));
         }
+        self.require_expanded(name, &given);
         Some(Secret::new(without_line_break(&given).to_owned()))
+    }
+
+    fn require_expanded(&mut self, name: &str, secret: &str) {
+        if variable::is_unexpanded(secret) {
+            self.problems.push(format!("{name} {}", variable::UNEXPANDED));
+        }
     }
 
     pub(super) fn auth_config(&mut self) -> Option<AuthConfig> {
         let given = self.pachyderm("AUTH_CONFIG")?;
         let read = AuthConfig::read(&given, self.pachyderm("AUTH_CLIENT_SECRET"));
+        if let Some(AuthConfig(login)) = &read {
+            self.require_expanded("the client secret of AUTH_CONFIG", &login.client_secret);
+        }
         if read.is_none() {
             let what = "AUTH_CONFIG is not a valid OIDC configuration in YAML";
             self.problems.push(what.to_owned());

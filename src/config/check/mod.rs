@@ -186,6 +186,7 @@ impl Check<'_> {
             shared_listen,
             shared_tls,
             allow_mock_connectors: self.switch(setting::ALLOW_MOCK_CONNECTORS),
+            insecure: self.switch(setting::INSECURE),
             defer_finalization: self.switch(setting::DEFER_FINALIZATION),
             notify_root_token: self.switch(setting::NOTIFY_ROOT_TOKEN),
             drill: self.switch(setting::DRILL),
@@ -337,7 +338,7 @@ impl Check<'_> {
 
     /// Validates values that depend on each other.
     fn check_combinations(&mut self, config: &Config) {
-        if !self.switch(setting::INSECURE) {
+        if !config.insecure {
             self.require_encryption(config);
         }
 

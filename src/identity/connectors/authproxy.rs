@@ -11,6 +11,7 @@ use super::{
     CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
 };
 
+/// A header without a name is not read, because the proxy might pass it on from the browser.
 struct AuthProxy {
     user_header: String,
     user_id_header: String,
@@ -26,26 +27,19 @@ pub(super) fn create(
     config: &mut ConfigObject<'_>,
     _: &ConnectorOptions,
 ) -> Result<LoginMethod, ConnectorConfigError> {
-    if config.clone().string("emailHeader")?.is_empty() {
-        config.warn(
-            "emailHeader is not set: unless the proxy replaces or removes X-Remote-User-Email, a \
-             user who sends this header signs in as any other user",
-        );
-    }
-
     let mut header = |key: &str, default: &str| {
         let name = config.string_or(key, default)?;
-        match HeaderName::try_from(&name) {
-            Ok(_) => Ok(name),
-            Err(_) => Err(invalid_setting(format!("{key} must be the name of an HTTP header"))),
+        if !name.is_empty() && HeaderName::try_from(&name).is_err() {
+            return Err(invalid_setting(format!("{key} must be the name of an HTTP header")));
         }
+        Ok(name)
     };
     Ok(LoginMethod::Redirect(Box::new(AuthProxy {
         user_header: header("userHeader", "X-Remote-User")?,
-        user_id_header: header("userIDHeader", "X-Remote-User-Id")?,
-        user_name_header: header("userNameHeader", "X-Remote-User-Name")?,
-        email_header: header("emailHeader", "X-Remote-User-Email")?,
-        group_header: header("groupHeader", "X-Remote-Group")?,
+        user_id_header: header("userIDHeader", "")?,
+        user_name_header: header("userNameHeader", "")?,
+        email_header: header("emailHeader", "")?,
+        group_header: header("groupHeader", "")?,
         group_separator: config.string_or("groupHeaderSeparator", ",")?,
         static_groups: config.strings("staticGroups")?,
     })))
@@ -100,7 +94,14 @@ impl RedirectConnector for AuthProxy {
 #[async_trait]
 impl IdentitySource for AuthProxy {
     fn has_groups(&self) -> bool {
-        true
+        !self.group_header.is_empty() || !self.static_groups.is_empty()
+    }
+
+    fn fault(&self) -> Option<&'static str> {
+        self.email_header.is_empty().then_some(
+            "it does not say which header has the address: set emailHeader to one that the proxy \
+             always replaces, and likewise groupHeader and userIDHeader if the proxy sends them",
+        )
     }
 
     async fn check(&self, request: CheckRequest<'_>) -> CheckReport {

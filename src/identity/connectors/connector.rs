@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::config_object::ConfigObject;
 use super::directory::{AccountStatuses, DirectorySettings, KnownAccount, LookupScope};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::faults::{self, MissingRestriction};
 use super::ignored_restrictions::PASSWORD_TYPES;
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
@@ -37,8 +38,9 @@ struct Inner {
     restrictions: Restrictions,
     directory: DirectorySettings,
     warnings: Vec<String>,
-    ignored_restrictions: Vec<String>,
-    empty_restrictions: Vec<String>,
+    faults: Vec<String>,
+    /// Whether it has real users, whose addresses and groups another connector could also assert.
+    shares_namespace: bool,
 }
 
 /// What a login must prove beyond the password.
@@ -84,11 +86,9 @@ impl Connector {
     ) -> Result<Connector, ConnectorConfigError> {
         let kind = ConnectorType::parse(kind)
             .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
-        let empty_restrictions = ignored_restrictions::without_value(kind, config);
+        let mut faults = ignored_restrictions::without_value(kind, config);
+        faults.extend(faults::unexpanded_variables(config));
         let mut config = ConfigObject::new(config)?;
-        for warning in &empty_restrictions {
-            config.warn(warning);
-        }
 
         // The settings for people mean nothing for jobs, and so count as unknown there.
         let mut empty = ConfigObject::new(&Value::Null)?;
@@ -98,25 +98,22 @@ impl Connector {
         let second_factor = SecondFactor::read(kind, for_people)?;
         let method = constructor(kind)(&mut config, options)?;
 
-        if let LoginMethod::Redirect(connector) = &method
-            && let Some(setting) = connector.missing_restriction()
-            && restrictions.allows_any_email()
-            && !restrictions.needs_groups()
-        {
-            config.warn(format!("every account of this service can sign in: set {setting}"));
-        }
         config.warn_unknown_keys();
-        let warnings = config.warnings();
-        let ignored_restrictions = ignored_restrictions::find(kind, &config.unknown_keys());
+        faults.extend(ignored_restrictions::find(kind, &config.unknown_keys()));
+        faults.extend(method.source().fault().map(str::to_owned));
+        faults.extend(open_to_everybody(&method, &restrictions));
 
         let connector = Connector(Arc::new(Inner {
             method,
             second_factor,
             restrictions,
             directory,
-            warnings,
-            ignored_restrictions,
-            empty_restrictions,
+            warnings: config.warnings(),
+            faults,
+            shares_namespace: !matches!(
+                kind,
+                ConnectorType::Job | ConnectorType::MockCallback | ConnectorType::MockPassword
+            ),
         }));
         if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
             let reason = "allowedGroups would deny every user, because the connector reads no \
@@ -130,32 +127,32 @@ impl Connector {
         &self.0.warnings
     }
 
-    /// The keys that were meant to restrict access but do not, each with its correction. A new
-    /// configuration must have none. A stored one still works, so that an upgrade locks nobody out.
-    pub fn ignored_restrictions(&self) -> &[String] {
-        &self.0.ignored_restrictions
+    /// Its own faults. [`super::ConnectorSet`] adds those that it has beside other connectors.
+    pub fn faults(&self) -> &[String] {
+        &self.0.faults
     }
 
-    /// The warnings about restrictions without a value. They are no errors, because Dex accepts them.
-    pub fn empty_restrictions(&self) -> &[String] {
-        &self.0.empty_restrictions
+    pub(super) fn shares_namespace(&self) -> bool {
+        self.0.shares_namespace
     }
 
-    /// Missing settings that restrict e-mail addresses and groups. Without them, the operator of
-    /// the identity provider can log in as a user of another connector.
-    pub fn missing_restrictions(&self) -> Vec<&'static str> {
-        let restrictions = &self.0.restrictions;
-        let mut missing = Vec::new();
-        if self.for_jobs().is_some() {
-            return missing;
-        }
-        if restrictions.allows_any_email() {
-            missing.push("allowedEmailDomains");
-        }
-        if restrictions.allows_any_group() && self.source().has_groups() {
-            missing.push("groupPrefix");
-        }
-        missing
+    /// Whether it says which addresses it admits.
+    pub(super) fn names_domains(&self) -> bool {
+        !self.0.restrictions.allows_any_email() || self.0.restrictions.allows_any_account()
+    }
+
+    pub(super) fn lacks_group_prefix(&self) -> bool {
+        self.source().has_groups() && !self.0.restrictions.has_group_prefix()
+    }
+
+    /// Whether it admits addresses that its provider calls unverified.
+    pub fn trusts_addresses(&self) -> bool {
+        self.0.restrictions.trusts_addresses()
+    }
+
+    /// The addresses that several users have at the provider, so that none of them can sign in.
+    pub async fn shared_addresses(&self) -> Result<Vec<String>, ConnectorError> {
+        self.source().shared_addresses().await
     }
 
     /// The redirect URI that is used, where `callback` is this server's. None for password
@@ -371,12 +368,7 @@ impl Connector {
     }
 
     fn source(&self) -> &dyn IdentitySource {
-        match &self.0.method {
-            LoginMethod::Password(connector) => &**connector,
-            LoginMethod::Redirect(connector) => &**connector,
-            LoginMethod::Assertion(connector) => &**connector,
-            LoginMethod::Token(connector) => &**connector,
-        }
+        self.0.method.source()
     }
 
     fn password(&self) -> Result<&dyn PasswordConnector, ConnectorError> {
@@ -405,6 +397,18 @@ impl Connector {
             }
         }
     }
+}
+
+fn open_to_everybody(method: &LoginMethod, restrictions: &Restrictions) -> Option<String> {
+    let LoginMethod::Redirect(connector) = method else { return None };
+    let has_other = !restrictions.allows_any_email() || restrictions.needs_groups();
+    let (who, setting) = match connector.missing_restriction()? {
+        _ if restrictions.allows_any_account() => return None,
+        MissingRestriction::Any(_) if has_other => return None,
+        MissingRestriction::Any(setting) => ("every account of this public service", setting),
+        MissingRestriction::Only(setting) => ("accounts outside your organization", setting),
+    };
+    Some(format!("{who} could sign in: set {setting}, or allowAnyAccount: true to admit them"))
 }
 
 fn unsupported(method: &str) -> ConnectorError {

@@ -135,7 +135,6 @@ impl Crowd {
             groups.retain(|group| self.required_groups.contains(group));
             if groups.is_empty() {
                 let reason = "the user is in none of the connector's groups";
-                tracing::warn!(email, "sign-in rejected: {reason}");
                 return Err(ConnectorError::Denied(reason));
             }
         }

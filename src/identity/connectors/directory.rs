@@ -9,6 +9,7 @@ use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::{Digest, is_same, token_digest};
+use muster_text::variable;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -108,6 +109,10 @@ fn scim_tokens(config: &mut ConfigObject<'_>) -> Result<Vec<Digest>, ConnectorCo
         let token = token.trim();
         if token.is_empty() {
             config.warn("scimToken is empty, so no request can use it");
+            continue;
+        }
+        // Anybody could guess it. The connector reports that as a fault.
+        if variable::is_unexpanded(token) {
             continue;
         }
         if token.len() < TOKEN_CHARS_ADVISED {

@@ -27,6 +27,9 @@ pub enum ConnectorError {
     /// The provider has authenticated this user, but not in the required way.
     #[error("sign-in of user:{email} denied: {reason}")]
     SecondFactorMissing { user_id: String, email: String, reason: &'static str },
+    /// The faults would tell strangers about the configuration, so only administrators get them.
+    #[error("the connector admits nobody until it is corrected: run muster doctor")]
+    AdmitsNobody,
     #[error("the identity provider is unavailable: {0}")]
     Unavailable(&'static str),
     /// The configuration does not match the identity provider or this server.

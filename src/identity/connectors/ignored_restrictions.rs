@@ -43,8 +43,8 @@ const BY_PROVIDER: Option<&str> = Some(
 
 #[rustfmt::skip]
 const RESTRICTIONS: &[Restriction] = &[
-    Restriction { names: &["allowedGroups", "requiredGroups", "allowedUsers", "allowedEmails"], types: &[], form: "allowedGroups: [GROUP]", otherwise: BY_CLAIMS },
-    Restriction { names: &["allowedEmailDomains", "allowedDomains", "emailDomains"], types: &[], form: "allowedEmailDomains: [DOMAIN]", otherwise: BY_CLAIMS },
+    Restriction { names: &["allowedGroups", "requiredGroups", "allowedUsers", "allowedEmails", "allowedRoles", "requiredRoles", "groupWhitelist"], types: &[], form: "allowedGroups: [GROUP]", otherwise: BY_CLAIMS },
+    Restriction { names: &["allowedEmailDomains", "allowedDomains", "emailDomains", "domains", "whitelistDomains", "restrictDomains"], types: &[], form: "allowedEmailDomains: [DOMAIN]", otherwise: BY_CLAIMS },
     Restriction { names: &["groupsFilter"], types: &[], form: "groupsFilter: PATTERN", otherwise: BY_CLAIMS },
     Restriction { names: &["groupPrefix"], types: &[], form: "groupPrefix: PREFIX", otherwise: None },
     Restriction { names: &["scimToken"], types: &[], form: "scimToken: TOKEN", otherwise: None },
@@ -137,10 +137,13 @@ fn find_empty(kind: ConnectorType, path: &str, object: &Value, findings: &mut Ve
         let mut supported = RESTRICTIONS.iter().filter(|it| it.is_supported_by(kind));
         let is_restriction =
             supported.any(|it| it.names.iter().any(|known| known.eq_ignore_ascii_case(name)));
-        if is_restriction && (value.is_null() || *value == json!([])) {
-            findings.push(format!(
-                "{key:?} has no value, so it does not restrict access: give it one, or remove it"
-            ));
+        // The groups of a job are those that it gets.
+        let restricts = is_restriction && !(kind == Job && name.eq_ignore_ascii_case("groups"));
+        // An empty list of tokens accepts none.
+        let is_empty =
+            value.is_null() || (*value == json!([]) && !name.eq_ignore_ascii_case("scimToken"));
+        if restricts && is_empty {
+            findings.push(format!("{key:?} has no value: give it one, or remove it"));
         }
         find_empty(kind, &format!("{key}."), value, findings);
     }
@@ -313,18 +316,17 @@ mod tests {
             let open = |config: &Value| Connector::new(type_name, config, &options);
             let mut harmless = valid.clone();
             harmless["comment"] = "text".into();
-            assert_eq!(open(&harmless).expect(type_name).ignored_restrictions(), [""; 0]);
+            let ignores_key = |connector: &Connector| {
+                connector.faults().iter().any(|it| it.contains("would not restrict access"))
+            };
+            assert!(!ignores_key(&open(&harmless).expect(type_name)));
 
             // The key is read, is rejected, or is found. It is never merely unknown.
             let check = |config: Value, key: &str| {
                 let Ok(connector) = open(&config) else { return };
                 let is_unknown =
                     connector.warnings().iter().any(|it| it.ends_with(super::super::UNKNOWN_KEY));
-                assert_eq!(
-                    is_unknown,
-                    !connector.ignored_restrictions().is_empty(),
-                    "{type_name}: {key} in {config}"
-                );
+                assert_eq!(is_unknown, ignores_key(&connector), "{type_name}: {key} in {config}");
             };
             let objects = valid.as_object().unwrap().iter().filter(|(_, it)| it.is_object());
             let parents: Vec<&str> =

@@ -5,6 +5,7 @@ use std::fmt;
 use async_trait::async_trait;
 
 use super::directory::SearchableDirectory;
+use super::faults::MissingRestriction;
 use super::job::JobConnector;
 use super::restrictions::Restrictions;
 use super::{CheckReport, ConnectorError};
@@ -17,11 +18,32 @@ pub(super) enum LoginMethod {
     Token(Box<JobConnector>),
 }
 
+impl LoginMethod {
+    pub(super) fn source(&self) -> &dyn IdentitySource {
+        match self {
+            LoginMethod::Password(connector) => &**connector,
+            LoginMethod::Redirect(connector) => &**connector,
+            LoginMethod::Assertion(connector) => &**connector,
+            LoginMethod::Token(connector) => &**connector,
+        }
+    }
+}
+
 /// What all connectors do, with either login method.
 #[async_trait]
 pub(super) trait IdentitySource: Send + Sync {
     /// Whether identities have groups.
     fn has_groups(&self) -> bool;
+
+    /// A setting of this type with which the connector would admit people whom it does not name.
+    fn fault(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// The addresses that belong to several users, none of whom can sign in.
+    async fn shared_addresses(&self) -> Result<Vec<String>, ConnectorError> {
+        Ok(Vec::new())
+    }
 
     /// The current identity of a user. None if the identity provider no longer knows the user.
     /// Called only for identities with `connector_data`. The default does not ask the provider.
@@ -86,7 +108,7 @@ pub(super) trait RedirectConnector: IdentitySource {
     }
 
     /// For a service where anybody may register: the absent setting that would keep strangers out.
-    fn missing_restriction(&self) -> Option<&'static str> {
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
         None
     }
 }

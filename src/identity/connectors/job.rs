@@ -54,8 +54,19 @@ const RUN_CLAIMS: [(&str, &str); 11] = [
 /// A long subject must not push the run out of the audit record.
 const RUN_CLAIM_CHARS_MAX: usize = 160;
 
-const ADMITS_FORKS: &str = "the rule also admits runs for pull_request_target or workflow_run, which a fork's pull request \
-                            can start with the ref of the main branch: restrict event_name or workflow_ref in claims";
+/// Anybody can cause these events, and their runs get a token. A fork's `pull_request` gets none.
+const EVENTS_OF_STRANGERS: [&str; 8] = [
+    "pull_request_target",
+    "workflow_run",
+    "issue_comment",
+    "issues",
+    "discussion",
+    "discussion_comment",
+    "fork",
+    "watch",
+];
+const ADMITS_FORKS: &str = "the rule also admits events such as pull_request_target or workflow_run, which a fork or a \
+    stranger can start with the ref of the main branch: restrict event_name or workflow_ref in claims, or set allowForks: true";
 
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
@@ -80,6 +91,7 @@ impl JobRefusal {
         match self {
             JobRefusal::InvalidToken(why) => why,
             JobRefusal::Mismatch { claim, .. } => claim,
+            JobRefusal::Failed(ConnectorError::AdmitsNobody) => "faulty connector",
             JobRefusal::Failed(_) => "no keys",
         }
     }
@@ -105,6 +117,7 @@ pub struct JobConnector {
     /// `iss` and `aud` come first.
     required: Vec<RequiredClaim>,
     groups: Vec<String>,
+    allows_forks: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -133,10 +146,8 @@ pub(super) fn create(
 
     let groups = config.strings("groups")?;
     let clock = Arc::clone(&options.clock);
-    let connector = JobConnector { issuer, keys, required, groups, clock };
-    if let Some(warning) = connector.fork_warning() {
-        config.warn(warning);
-    }
+    let allows_forks = config.boolean("allowForks")? == Some(true);
+    let connector = JobConnector { issuer, keys, required, groups, allows_forks, clock };
     Ok(LoginMethod::Token(Box::new(connector)))
 }
 
@@ -213,8 +224,8 @@ impl JobConnector {
         self.required.iter().map(|it| format!("{}={}", it.name, it.values.join("|"))).collect()
     }
 
-    /// Present for a rule of GitHub Actions that a stranger's pull request can satisfy.
-    pub fn fork_warning(&self) -> Option<&'static str> {
+    /// Whether this is a rule of GitHub Actions that a stranger's pull request can satisfy.
+    fn admits_forks(&self) -> bool {
         let values =
             |name: &str| self.required.iter().find(|it| it.name == name).map(|it| &it.values);
         let subjects = values("sub").map_or(&[][..], Vec::as_slice);
@@ -223,13 +234,12 @@ impl JobConnector {
             || subjects.iter().any(|it| it.starts_with("repo:"));
 
         let excludes_forks = if let Some(events) = values("event_name") {
-            events.iter().all(|event| event != "pull_request_target" && event != "workflow_run")
+            events.iter().all(|event| !EVENTS_OF_STRANGERS.contains(&event.as_str()))
         } else {
-            // The subject of such a run ends in `:pull_request`, or names an environment.
+            // The subject says nothing: such a run has that of the default branch.
             values("workflow_ref").is_some()
-                || (!subjects.is_empty() && subjects.iter().all(|it| it.contains(":ref:")))
         };
-        if is_github && !excludes_forks { Some(ADMITS_FORKS) } else { None }
+        is_github && !excludes_forks
     }
 
     /// The identity of the job that has this token. `id` is that of the connector.
@@ -280,6 +290,10 @@ impl JobConnector {
 impl IdentitySource for JobConnector {
     fn has_groups(&self) -> bool {
         true
+    }
+
+    fn fault(&self) -> Option<&'static str> {
+        (self.admits_forks() && !self.allows_forks).then_some(ADMITS_FORKS)
     }
 
     async fn check(&self, _: CheckRequest<'_>) -> CheckReport {

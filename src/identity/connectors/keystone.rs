@@ -107,7 +107,6 @@ impl Keystone {
 
         if response.header("openstack-auth-receipt").is_some() {
             let reason = "Keystone requires a second factor of the user";
-            tracing::warn!(name, "sign-in rejected: {reason}");
             return Err(ConnectorError::Denied(reason));
         }
         // Status 400 is for names that no user can have.

@@ -12,6 +12,7 @@ mod connector;
 mod crowd;
 pub mod directory;
 mod error;
+mod faults;
 mod ignored_restrictions;
 mod interface;
 pub mod job;
@@ -37,6 +38,7 @@ use self::config_object::ConfigObject;
 pub use self::config_object::{UNKNOWN_KEY, parse_config};
 pub use self::connector::Connector;
 pub use self::error::{ConnectorConfigError, ConnectorError};
+pub use self::faults::ConnectorSet;
 pub use self::ignored_restrictions::restrictions_beside_config;
 use self::interface::LoginMethod;
 pub use self::interface::{
@@ -44,7 +46,9 @@ pub use self::interface::{
     VerifiedAssertion,
 };
 pub use self::ldap::{MessageDecoder, MessageError};
-pub use self::restrictions::{GroupAffixes, drop_reserved_groups, reserved_group_prefix};
+pub use self::restrictions::{
+    GroupAffixes, UNVERIFIED, drop_reserved_groups, reserved_group_prefix,
+};
 
 fn constructor(kind: ConnectorType) -> Constructor {
     match kind {

@@ -107,7 +107,6 @@ async fn restrictions_apply_to_logins_and_refreshes() {
         requirements: LoginRequirements::default(),
     };
     let free = open(json!({}));
-    assert_eq!(free.missing_restrictions(), ["allowedEmailDomains", "groupPrefix"]);
     let known = free.handle_callback(response()).await.unwrap();
     let strict = open(json!({"allowedEmailDomains": ["company.example"]}));
     let refused = |error: ConnectorError| matches!(error, ConnectorError::Denied(_));

@@ -150,7 +150,8 @@ fn checked_email<'c>(
     let email = email.ok_or(OidcError::InvalidClaims("email is missing"))?;
 
     let verified = source.get("email_verified").and_then(Value::as_bool);
-    if configuration.require_email_verified && verified != Some(true) {
+    // Some providers never send the claim, so its absence counts only on request.
+    if !verified.unwrap_or(!configuration.require_email_verified) {
         return Err(OidcError::EmailUnverified);
     }
     Ok(email)

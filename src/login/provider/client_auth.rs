@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use muster_log::OidcClient;
 use muster_state::secret::{is_same, token_digest, without_line_break};
+use muster_text::variable;
 use url::form_urlencoded;
 
 use super::authorization_request::Parameters;
@@ -76,7 +77,10 @@ pub(super) fn is_authenticated(
     let digest = |secret: &str| token_digest(without_line_break(secret));
     let expected = digest(secret);
     let matches = shown.secrets.iter().filter(|shown| is_same(&expected, &digest(shown)));
-    matches.count() > 0 && client.is_some() && !secret.is_empty()
+    matches.count() > 0
+        && client.is_some()
+        && !secret.is_empty()
+        && !variable::is_unexpanded(secret)
 }
 
 #[cfg(test)]

@@ -90,8 +90,12 @@ impl Provider {
         let record = view.state.identity().connectors().get(id).ok_or(UNKNOWN)?;
         let connector = self.0.connectors.open(record, key).map_err(|_| TokenError::Unavailable)?;
 
-        let identified =
-            connector.for_jobs().ok_or(UNKNOWN)?.identify(id, request.form.get("subject_token"));
+        let job_connector = connector.for_jobs().ok_or(UNKNOWN)?;
+        if !connector.faults().is_empty() {
+            let refusal = JobRefusal::Failed(ConnectorError::AdmitsNobody);
+            return Err(ExchangeError::Refused(refusal));
+        }
+        let identified = job_connector.identify(id, request.form.get("subject_token"));
         let IdentifiedJob { identity, run } = match identified.await {
             Ok(job) => job,
             Err(JobRefusal::Failed(error)) => return Err(ExchangeError::NoKeys(error)),

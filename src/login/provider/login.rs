@@ -1,6 +1,7 @@
 //! Logins between the authorization request and the redirect with the authorization code.
 
 use muster_base::secrets::data_key::{DataKey, EncryptionError};
+use muster_identity::connectors::UNVERIFIED;
 use muster_identity::connectors::{
     BrowserRequest, Connector, ConnectorCallback, ConnectorError, ConnectorIdentity,
     ConnectorLoginRequest, LoginRequirements,
@@ -92,8 +93,10 @@ pub enum LoginError {
     NoDataKey,
     #[error("the form for the one-time code is of another login, or the connector has changed")]
     TicketInvalid,
-    #[error("the identity provider has not verified the e-mail address")]
-    EmailUnverified,
+    /// `response` informs the application, unless a page helps the user more.
+    /// `user` is the address or login name, if that is known.
+    #[error("sign-in denied: {reason}")]
+    Denied { reason: &'static str, user: String, response: Option<Box<BrowserRequest>> },
     #[error(transparent)]
     Connector(#[from] ConnectorError),
     /// The Raft group did not accept the command.
@@ -150,16 +153,18 @@ impl ProviderView {
     }
 
     /// Passes the result of a connector on. If the user is denied, the application is informed.
-    pub(super) fn check_denial<T>(
+    fn check_denial<T>(
         &self,
         request: &AuthorizationRequest,
+        user: &str,
         result: Result<T, ConnectorError>,
     ) -> Result<T, LoginError> {
-        let Err(ConnectorError::Denied(_)) = &result else { return Ok(result?) };
+        let Err(ConnectorError::Denied(reason)) = result else { return Ok(result?) };
         self.check_redirect_uri(request)?;
-        let reason = "the identity provider denied the login";
-        let response = request.error_response(&self.issuer, "access_denied", reason);
-        Err(LoginError::InvalidRequest(AuthorizationRejection::Redirect(response)))
+        let description = "the identity provider denied the login";
+        let response = request.error_response(&self.issuer, "access_denied", description);
+        let response = (reason != UNVERIFIED).then(|| Box::new(response));
+        Err(LoginError::Denied { reason, user: user.to_owned(), response })
     }
 }
 
@@ -232,7 +237,12 @@ impl Provider {
         requirements.offline_access |= self.has_sessions();
 
         let checked = connector.check_password(name, password, requirements).await;
-        let Some(identity) = view.check_denial(&login.transaction.request, checked)? else {
+        if let Err(ConnectorError::Denied(reason)) = &checked {
+            // The connector has not told the ID of the account, so only the audit log gets the name.
+            let account = AccountRef { connector: &login.transaction.connector, user_id: "" };
+            self.record_refusal_because(account, name, reason, &browser.origin).await;
+        }
+        let Some(identity) = view.check_denial(&login.transaction.request, name, checked)? else {
             return Ok(None);
         };
 
@@ -283,8 +293,9 @@ impl Provider {
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
 
+        let address = result.as_ref().map(|identity| identity.email.clone()).unwrap_or_default();
         let result = self.restrict(view, login, &connector, result, browser).await;
-        let mut identity = view.check_denial(&login.request, result)?;
+        let mut identity = view.check_denial(&login.request, &address, result)?;
         self.enforce_max_age(view, &login.request, &connector, &mut identity)?;
 
         let mut grant = self.grant_from_connector(view, login, identity, browser)?;
@@ -334,9 +345,9 @@ impl Provider {
         }
         let identity = result?;
         let result = connector.restrict(identity.clone());
-        if let Err(ConnectorError::Denied(_)) = &result {
+        if let Err(ConnectorError::Denied(reason)) = &result {
             let account = AccountRef { connector: &login.connector, user_id: &identity.user_id };
-            self.record_refusal(account, &identity.email, &browser.origin).await;
+            self.record_refusal_because(account, &identity.email, reason, &browser.origin).await;
         }
         result
     }
@@ -399,14 +410,6 @@ impl Provider {
     ) -> Result<BrowserRequest, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
-        if view.lacks_verified_address(&grant) {
-            if let Some(person) = &grant.person {
-                // The account may have sessions from when the address was verified.
-                self.record_refusal(AccountRef::of_grant(&grant), &person.email, &browser.origin)
-                    .await;
-            }
-            return Err(LoginError::EmailUnverified);
-        }
         self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &browser.origin).await;
 
         // A device already has its code, so the redirect contains none.
@@ -437,7 +440,11 @@ impl Provider {
     ) -> Result<Connector, LoginError> {
         let record = view.state.identity().connectors().get(&login.connector);
         let record = record.ok_or(LoginError::ConnectorUnknown)?;
-        Ok(self.0.connectors.open(record, self.data_key()?)?)
+        let connector = self.0.connectors.open(record, self.data_key()?)?;
+        if self.0.server.admits_nobody(&view.state, &record.id, &connector) {
+            return Err(ConnectorError::AdmitsNobody.into());
+        }
+        Ok(connector)
     }
 
     pub(super) fn data_key(&self) -> Result<&DataKey, LoginError> {

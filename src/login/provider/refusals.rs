@@ -13,17 +13,25 @@ use super::{BrowserContext, Provider, ProviderView};
 /// Time for the agents to learn that an address has a new owner.
 const HANDOVER_DELAY: Duration = Duration::from_secs(3);
 
-impl ProviderView {
-    /// To a cluster, a user is only an address. So if this server's own login requires verified
-    /// ones, so does every login to a cluster, whatever the cluster's setting is.
-    pub(super) fn lacks_verified_address(&self, grant: &Grant) -> bool {
-        self.state.auth().configuration().is_some_and(|own| own.require_email_verified)
-            && !grant.person.as_ref().is_some_and(|person| person.email_verified)
-            && self.state.people().is_for_cluster(&grant.client_id, &grant.scopes)
-    }
-}
-
 impl Provider {
+    /// Why a login from before the present settings of its connector is no longer good.
+    pub(super) fn outdated_admission(
+        &self,
+        view: &ProviderView,
+        grant: &Grant,
+    ) -> Option<&'static str> {
+        let server = self.0.server;
+        let record = view.state.identity().connectors().get(&grant.connector_id)?;
+        let connector = server.open_connector(record)?;
+        if server.admits_nobody(&view.state, &record.id, &connector) {
+            return Some("the connector admits nobody until it is corrected");
+        }
+        let person = grant.person.as_ref()?;
+        let is_unverified = !person.email_verified && !person.email.is_empty();
+        (is_unverified && !connector.trusts_addresses())
+            .then_some("the e-mail address of the user is not verified")
+    }
+
     /// Ends single sign-on for an account. The request is refused anyway, so a failure is only logged.
     pub(super) async fn record_refusal(
         &self,

@@ -237,6 +237,9 @@ impl Provider {
             return Ok(None);
         };
 
+        if !known.email_verified && !known.email.is_empty() {
+            return Ok(None);
+        }
         if known.connector_data.is_some() && !connector.uses_assertions() {
             let authenticated_at = known.authenticated_at;
             // After an error, the login at the connector tells the user what is wrong.

@@ -375,6 +375,9 @@ impl Provider {
         let Granted { grant, grant_id, generation } = granted;
         let grant = grant.ok_or(TokenError::Unavailable)?;
         check_still_permitted(view, &grant, scopes)?;
+        if let Some(reason) = self.outdated_admission(view, &grant) {
+            return Err(TokenError::InvalidGrant(reason));
+        }
         if self.lacks_one_time_code(view, &grant) {
             return Err(TokenError::InvalidGrant(
                 "the user must sign in again with a one-time code",
@@ -465,7 +468,7 @@ impl Provider {
     }
 }
 
-/// Checks that all audiences still trust the client, and that the address is verified if it must be.
+/// Checks that all audiences still trust the client.
 fn check_still_permitted(
     view: &ProviderView,
     grant: &Grant,
@@ -474,9 +477,6 @@ fn check_still_permitted(
     let clients = view.state.identity().clients();
     if scopes.find_untrusting_peer(&grant.client_id, |id| clients.get(id)).is_some() {
         return Err(TokenError::InvalidGrant("a requested audience no longer trusts this client"));
-    }
-    if view.lacks_verified_address(grant) {
-        return Err(TokenError::InvalidGrant("the e-mail address of the user is not verified"));
     }
     Ok(())
 }

@@ -18,7 +18,6 @@ use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 use muster_state::secret::{Digest, nonce_digest, token_digest};
 use tokio::time::Instant;
-use url::Url;
 
 use super::error::LoginFlowError;
 use muster_actors::audit::LoginProblem;
@@ -67,7 +66,7 @@ pub enum LoginOutcome {
     Denied,
     /// This server rejected the provider's response.
     Rejected,
-    /// `require_email_verified` is set, and the provider has not verified the address.
+    /// The provider has not verified the address.
     EmailUnverified,
 }
 
@@ -87,13 +86,6 @@ impl LoginFlow {
     /// Checks that there is a provider at the issuer's URL. With `localhost_issuer` this server is
     /// the provider, which may be configured before it is reachable, so it is not contacted.
     pub async fn check_issuer(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
-        if !configuration.require_email_verified {
-            tracing::warn!(
-                issuer = %without_credentials(&configuration.issuer),
-                "require_email_verified is off: a user who can set any e-mail address at this \
-                 provider can sign in as its owner"
-            );
-        }
         if configuration.localhost_issuer {
             return Ok(());
         }
@@ -326,15 +318,6 @@ fn successful_login(state: &State, digest: &Digest, user: &OidcUser) -> FinishLo
     }
 }
 
-/// A URL for the log, without user name and password.
-fn without_credentials(address: &str) -> String {
-    let url = Url::parse(address).ok().filter(Url::has_host);
-    let Some(mut url) = url else { return "(no URL)".to_owned() };
-    // Fails only for URLs that cannot have credentials.
-    let _ = url.set_username("").and_then(|()| url.set_password(None));
-    url.into()
-}
-
 fn failed_login(digest: &Digest) -> FinishLogin {
     FinishLogin { login_digest: digest.to_vec().into(), ..FinishLogin::default() }
 }
@@ -351,12 +334,5 @@ mod tests {
         {
             state_digest(bad).unwrap_err();
         }
-    }
-
-    #[test]
-    fn logged_urls_have_no_credentials() {
-        assert_eq!(without_credentials("http://u:planted@h:1/dex"), "http://h:1/dex");
-        assert_eq!(without_credentials("https://h/"), "https://h/");
-        assert!(!without_credentials("u:planted@h").contains("planted"));
     }
 }

@@ -33,18 +33,22 @@ impl Replica {
         self.flags.health.expected_auth.get_or_init(|| expected);
     }
 
-    /// None once auth has been on, because an administrator may turn it off again.
+    /// Whether auth has been on while this process runs. An administrator may turn it off again.
+    pub fn has_seen_auth(&self) -> bool {
+        self.group.with_local(|state| self.note_auth(state))
+    }
+
+    fn note_auth(&self, state: &State) -> bool {
+        let has_seen = &self.flags.health.has_seen_auth;
+        if has_seen.load(Ordering::Relaxed) {
+            return true;
+        }
+        has_seen.fetch_or(state.auth().is_on(), Ordering::Relaxed) || state.auth().is_on()
+    }
+
     fn missing_auth(&self, state: &State) -> Option<ExpectedAuth> {
-        let health = &self.flags.health;
-        let expected = *health.expected_auth.get()?;
-        if health.has_seen_auth.load(Ordering::Relaxed) {
-            return None;
-        }
-        if state.auth().is_on() {
-            health.has_seen_auth.store(true, Ordering::Relaxed);
-            return None;
-        }
-        Some(expected)
+        let expected = *self.flags.health.expected_auth.get()?;
+        (!self.note_auth(state)).then_some(expected)
     }
 
     pub fn serving_mode(&self, state: &State) -> ServingMode {

@@ -474,7 +474,7 @@ kinds! {
         remedy: "Report the panic in the replica's log as a bug.",
         concern: Replica, command: "muster replica describe", runbook: "task_restarted",
     }
-    /// `ACTIVATE_AUTH` is set, but auth is off, so every caller is an administrator.
+    /// `ACTIVATE_AUTH` is set, but auth is off.
     AuthOff = "auth_off" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
         title: "Auth is off, although the configuration enables it",

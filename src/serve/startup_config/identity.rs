@@ -6,6 +6,7 @@ use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_config::{ConnectorFault, IdentityEnvironment, InvalidConnector};
 use muster_identity::client_settings;
+use muster_identity::connectors::ConnectorSet;
 use muster_identity::connectors::{ConnectorOptions, UNKNOWN_KEY};
 use muster_identity::secrets::decrypt_connector_config;
 use muster_identity::validation::{self, CheckedConnector};
@@ -80,21 +81,32 @@ impl IdentityPlan {
             };
 
             // The warning about the issuer is logged when users log in.
-            for warning in checked.warnings("", inputs.len() > 1) {
+            for warning in checked.warnings("") {
                 self.warnings.push(format!("connector {id:?} from the environment: {warning}"));
             }
-            if connectors.insert(id, checked.record).is_some() {
+            if connectors.insert(id, checked).is_some() {
                 self.warnings.push(format!(
                     "duplicate connector {id:?} in the environment, using the last one"
                 ));
             }
         }
 
+        let all: ConnectorSet =
+            connectors.values().map(|it| (it.record.id.clone(), it.connector.clone())).collect();
+        connectors.retain(|id, checked| {
+            let faults = all.faults_of(id, &checked.connector);
+            if !faults.is_empty() {
+                self.errors.push(SetupError::invalid_entry("connector", id, &faults.join("; ")));
+            }
+            faults.is_empty()
+        });
+
         if connectors.len() > limits::CONNECTORS_MAX {
             let error = format!("it has more than {} connectors", limits::CONNECTORS_MAX);
             self.errors.push(SetupError::invalid("IDP_CONNECTORS", &error));
         }
-        let connectors = connectors.into_values().take(limits::CONNECTORS_MAX).collect();
+        let connectors =
+            connectors.into_values().map(|it| it.record).take(limits::CONNECTORS_MAX).collect();
         self.command.connectors = Some(ConnectorRecords { connectors });
     }
 
@@ -126,17 +138,13 @@ impl IdentityPlan {
 }
 
 /// A further unknown key in a stored connector is probably a typing error, which would drop a setting.
-/// A new connector must have no restriction that is ignored.
 pub(super) fn mistyped_key(
     wanted: &IdpConnector,
     state: &IdentityState,
     context: &SetupContext<'_>,
 ) -> Option<SetupError> {
     let after = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
-    let Some(stored) = state.connectors().get(&wanted.id) else {
-        let error = after.require_effective_restrictions().err()?;
-        return Some(SetupError::invalid_entry("connector", &wanted.id, &error));
-    };
+    let stored = state.connectors().get(&wanted.id)?;
 
     let stored = IdpConnector {
         r#type: stored.r#type.clone(),
@@ -145,10 +153,6 @@ pub(super) fn mistyped_key(
         ..wanted.clone()
     };
     let before = validation::check_connector(stored, context.options, context.key).ok()?;
-    let mut ignored = after.connector.ignored_restrictions().iter();
-    if let Some(new) = ignored.find(|it| !before.connector.ignored_restrictions().contains(it)) {
-        return Some(SetupError::invalid_entry("connector", &wanted.id, new));
-    }
 
     let mut unknown =
         after.connector.warnings().iter().filter(|warning| warning.ends_with(UNKNOWN_KEY));

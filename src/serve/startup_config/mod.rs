@@ -52,7 +52,7 @@ pub(super) struct StartupConfig {
 pub(super) fn expected_auth(config: &Config, settings: &Settings) -> Option<ExpectedAuth> {
     let environment = &config.environment;
     let setup = config.setup.as_ref().filter(|setup| setup.activates_auth);
-    if !environment.activates_auth && setup.is_none() {
+    if !environment.activates_auth && !environment.activates_with_license && setup.is_none() {
         return None;
     }
 
@@ -102,6 +102,10 @@ impl StartupConfig {
                 Some(applied) => self.wanted.changes_since(applied),
                 None => self.wanted.clone(),
             };
+            if self.awaits_activation() {
+                changes.root_token.clone_from(&self.wanted.root_token);
+                changes.activates_with_license = true;
+            }
             self.drop_replaced_root_token(&mut changes).await;
             let plan = self.plan(&changes).await;
             if !plan.errors.is_empty() {
@@ -124,7 +128,9 @@ impl StartupConfig {
                 self.apply_changed_root_token(changes).await;
             }
 
-            if self.is_applied() && !self.settings.has_variable_files() {
+            let may_activate =
+                self.wanted.activates_with_license && !self.server.replica.has_seen_auth();
+            if self.is_applied() && !self.settings.has_variable_files() && !may_activate {
                 return;
             }
             self.wait_for_next_attempt().await;
@@ -148,12 +154,16 @@ impl StartupConfig {
     /// restart would undo a rotation.
     async fn drop_replaced_root_token(&self, changes: &mut PachydermEnvironment) {
         let Some(token) = &changes.root_token else { return };
-        if self.has_root_token_changed || !self.settings.has_file_for("AUTH_ROOT_TOKEN") {
+        let has_file = self.settings.has_file_for("AUTH_ROOT_TOKEN");
+        if self.has_root_token_changed || (!has_file && self.wanted.activates_auth) {
             return;
         }
 
         let state = self.current_state().await;
-        if state.auth().tokens().is_revoked(&token_digest(token.expose())) {
+        if !has_file {
+            // As in Pachyderm, a variable replaces the root token only with `ACTIVATE_AUTH`.
+            changes.root_token.take_if(|_| state.auth().is_on());
+        } else if state.auth().tokens().is_revoked(&token_digest(token.expose())) {
             tracing::warn!(
                 "ignoring the root token in the file, which was replaced: write the current root \
                  token, or a new one, to that file"
@@ -170,6 +180,13 @@ impl StartupConfig {
         if write::environment(self.server, &only_token).await.is_empty() {
             applied.root_token.clone_from(&self.wanted.root_token);
         }
+    }
+
+    /// Whether the license has arrived with which the root token activates auth.
+    fn awaits_activation(&self) -> bool {
+        self.wanted.activates_with_license
+            && !self.server.replica.has_seen_auth()
+            && self.server.reader.with_local(write::is_licensed)
     }
 
     fn is_closed(&self) -> bool {
@@ -204,7 +221,7 @@ impl StartupConfig {
         }
     }
 
-    fn report(&self, Plan { errors, stops_rollout, .. }: &Plan) {
+    fn report(&self, Plan { errors, .. }: &Plan) {
         for SetupError { summary, detail } in errors {
             tracing::error!(
                 detail,
@@ -213,7 +230,7 @@ impl StartupConfig {
         }
 
         // A changed file reaches all running replicas, so there is no rollout to stop.
-        let kind = if self.applied.is_some() || !stops_rollout {
+        let kind = if self.applied.is_some() {
             ProblemKind::ConfigurationPending
         } else {
             ProblemKind::ConfigurationRefused
@@ -256,7 +273,8 @@ impl StartupConfig {
         while self.is_applied() || Instant::now() < retry_at {
             tokio::time::sleep(FILE_POLL_INTERVAL).await;
             // A person has brought the license that auth was waiting for.
-            if self.is_closed() && !was_closed {
+            if (self.is_closed() && !was_closed) || (self.is_applied() && self.awaits_activation())
+            {
                 return;
             }
 

@@ -4,9 +4,8 @@ use std::fmt::Display;
 
 use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
-use muster_config::{Config, ConnectorFault, InvalidConnector, PachydermEnvironment};
+use muster_config::{Config, PachydermEnvironment};
 use muster_identity::connectors::ConnectorOptions;
-use muster_pachyderm::identity_v2::IdpConnector;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::auth::bindings;
@@ -52,18 +51,7 @@ pub(crate) fn invalid_values(
     trust_roots: &TrustRoots,
     options: &ConnectorOptions,
 ) -> Vec<String> {
-    // Whether these stop it depends on the stored connectors.
-    let is_misplaced = |connector: &Result<IdpConnector, InvalidConnector>| {
-        matches!(
-            connector,
-            Err(InvalidConnector { fault: ConnectorFault::MisplacedRestriction(_), .. })
-        )
-    };
-    let mut wanted = config.environment.clone();
-    if let Some(connectors) = &mut wanted.identity.connectors {
-        connectors.retain(|connector| !is_misplaced(connector));
-    }
-
+    let wanted = config.environment.clone();
     let context = SetupContext { options, key: config.data_key.as_ref() };
     let mut errors = invalid_variables(&wanted, trust_roots, &context);
     errors.extend(invalid_bindings(&wanted.cluster_roles.unwrap_or_default()));
@@ -103,8 +91,6 @@ pub(super) struct Plan {
     pub(super) errors: Vec<SetupError>,
     /// Whether the valid parts are written.
     pub(super) may_write: bool,
-    /// Whether a replica that starts with these errors should stop its rollout.
-    pub(super) stops_rollout: bool,
 }
 
 pub(super) struct Planner<'a> {
@@ -124,11 +110,7 @@ impl Planner<'_> {
         // A new group has nothing to lose, and is open to everybody until it has its root token.
         let has_connectors = self.state.identity().connectors().iter().next().is_some();
         let is_new_group = !self.state.auth().is_on() && !has_connectors;
-        Plan {
-            may_write: errors.is_empty() || (is_new_group && !has_conflict),
-            stops_rollout: errors.len() > self.misplaced_in_stored_connectors(),
-            errors,
-        }
+        Plan { may_write: errors.is_empty() || (is_new_group && !has_conflict), errors }
     }
 
     fn invalid_parts(&self) -> Vec<SetupError> {
@@ -142,16 +124,6 @@ impl Planner<'_> {
             errors.extend(invalid_bindings(&changed_bindings(self.state, configured)));
         }
         errors
-    }
-
-    /// An earlier release may have run with these documents, and the group must survive its upgrade.
-    fn misplaced_in_stored_connectors(&self) -> usize {
-        let invalid =
-            self.wanted.identity.connectors.iter().flatten().filter_map(|it| it.as_ref().err());
-        invalid
-            .filter(|it| matches!(it.fault, ConnectorFault::MisplacedRestriction(_)))
-            .filter(|it| self.state.identity().connectors().get(&it.id).is_some())
-            .count()
     }
 
     /// Secrets that this replica stored with its key would lock out the replicas with the right one.

@@ -7,6 +7,7 @@ use muster_base::secrets::entropy;
 use muster_config::{AuthConfig, IdentityEnvironment, PachydermEnvironment, Secret};
 use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 use muster_identity::secrets::decrypt_client_secret;
+use muster_log::LicenseState;
 use muster_log::{
     ConfigureAudit, ConfigureAuth, ConfigureServer, Internal, ModifyRoleBinding, RejectionKind,
     Resource,
@@ -60,8 +61,13 @@ pub(super) async fn environment(
         parts.apply("the identity provider", || apply_identity_config(server, identity)).await;
     }
 
+    let state = server.reader.local();
+    let activates = environment.activates_auth
+        || (environment.activates_with_license
+            && is_licensed(&state)
+            && !server.replica.has_seen_auth());
     if let Some(token) = &environment.root_token
-        && (environment.activates_auth || server.reader.local().auth().is_on())
+        && (activates || state.auth().is_on())
     {
         parts.apply("the root token", || apply_root_token(server, token)).await;
     }
@@ -73,6 +79,11 @@ pub(super) async fn environment(
     }
 
     parts.rejected
+}
+
+/// Whether auth can be activated.
+pub(super) fn is_licensed(state: &State) -> bool {
+    state.enterprise().state(state.time()) == LicenseState::Active
 }
 
 #[derive(Default)]

@@ -1,6 +1,5 @@
-//! The root token of an activation whose response may have been lost. Without it, the server could
-//! not be administered. So for a few minutes, until the token is used, a repeated activation
-//! replaces it. As with the first activation, any caller can do this.
+//! Replays activations that releases up to 0.11 have proposed with `root_token_generated`. Until such a
+//! token was used, a repeated activation could replace it for a few minutes.
 
 use muster_log::caller::Who;
 use muster_log::{ActivateAuth, Caller, Rejection, RejectionKind, UnusedRootToken};
@@ -37,13 +36,8 @@ impl UnusedRoot {
 
 impl AuthState {
     /// Whether this is the digest of the unused root token.
-    pub fn is_unused_root(&self, digest: &[u8]) -> bool {
+    fn is_unused_root(&self, digest: &[u8]) -> bool {
         self.unused_root.is_some_and(|unused| unused.digest == digest)
-    }
-
-    /// Whether there is an unused root token. Cheap, so callers can skip hashing a token.
-    pub fn has_unused_root(&self) -> bool {
-        self.unused_root.is_some()
     }
 
     /// Marks the root token as used if the caller has it.

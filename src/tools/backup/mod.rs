@@ -20,10 +20,9 @@ use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
-use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest, SaveSnapshotRequest};
+use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest};
 use muster_state::State;
 use serde::Serialize;
-use tonic::Status;
 
 use self::list::List;
 use super::snapshot::{RestoreTarget, warn_if_newer};
@@ -198,17 +197,9 @@ async fn encrypts_backups(server: &Server) -> bool {
 }
 
 async fn fetch_snapshot(server: &Server, progress: &Progress) -> Result<Bytes, Failure> {
-    let failed = |status: Status| request_failure(server, "cannot back up", &status);
     let show_received = progress.transfer("receiving the snapshot");
-    let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
-    let mut chunks = response.map_err(failed)?;
-
-    let mut content = Vec::new();
-    while let Some(chunk) = chunks.message().await.map_err(failed)? {
-        content.extend(chunk.content);
-        show_received(u64::try_from(content.len()).unwrap_or_default(), 0);
-    }
-    Ok(Bytes::from(content))
+    let content = server.download_snapshot(|bytes| show_received(bytes, 0)).await;
+    content.map_err(|status| request_failure(server, "cannot back up", &status))
 }
 
 fn parse_group(text: &str) -> Result<String, &'static str> {

@@ -8,8 +8,9 @@ use muster_base::net::client_tls::TrustedRoots;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_base::secrets::data_key::DataKey;
-use muster_identity::connectors::ConnectorOptions;
+use muster_identity::connectors::{Connector, ConnectorOptions, ConnectorSet, parse_config};
 use muster_identity::oidc_config::encrypt_oidc_config;
+use muster_identity::secrets::decrypt_connector_config;
 use muster_identity::validation;
 use muster_log as log;
 use muster_log::command::Kind;
@@ -97,7 +98,9 @@ impl StateBuilder {
             }),
             Step::Connector(connector) => {
                 let checked = validation::check_connector(connector.clone(), &self.connectors, key);
-                let connector = Some(checked.map_err(text)?.record);
+                let checked = checked.map_err(text)?;
+                checked.require_no_faults(&self.stored_connectors()).map_err(text)?;
+                let connector = Some(checked.record);
                 Kind::CreateConnector(log::CreateConnector { connector })
             }
             Step::Login(login) => Kind::ConfigureAuth(log::ConfigureAuth {
@@ -106,13 +109,21 @@ impl StateBuilder {
         })
     }
 
+    fn stored_connectors(&self) -> ConnectorSet {
+        let open = |record: &log::Connector| {
+            let config = parse_config(&decrypt_connector_config(record, &self.key).ok()?).ok()?;
+            let connector = Connector::new(&record.r#type, &config, &self.connectors).ok()?;
+            Some((record.id.clone(), connector))
+        };
+        self.state.identity().connectors().iter().filter_map(open).collect()
+    }
+
     /// What a group with this state would warn about; nothing for an invalid connector.
     pub(crate) fn connector_warnings(&self, connector: &IdpConnector) -> Vec<String> {
         let issuer = self.state.identity().config().map_or("", |config| config.issuer.as_str());
         let checked =
             validation::check_connector(connector.clone(), &self.connectors, Some(&self.key));
-        let has_others = false;
-        checked.map(|checked| checked.warnings(issuer, has_others)).unwrap_or_default()
+        checked.map(|checked| checked.warnings(issuer)).unwrap_or_default()
     }
 
     pub(crate) fn set_ids(&mut self, cluster: String, deployment: String) -> Result<(), String> {

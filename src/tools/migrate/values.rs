@@ -20,7 +20,7 @@ const TABLE: &str = include_str!("../../../deploy/helm/muster/files/pachyderm-va
 #[rustfmt::skip]
 const TYPED_TARGETS: &[&str] = &[
     "affinity", "resources", "tolerations", ".ports.", ".nodePorts.", ".enabled", ".https",
-    "fixedUser", "localhostIssuer", "mockConnector", "requireVerifiedEmail", "trustForOutbound",
+    "fixedUser", "localhostIssuer", "mockConnector",  "trustForOutbound",
 ];
 
 /// Convert values of Pachyderm's Helm chart to those of Muster's chart and print them. Settings

@@ -231,8 +231,12 @@ impl ProviderRequest {
             self.note_failed_login(connector);
             let reference = self.reference();
             self.audit_failed_login(format!("login at {connector}, error {reference}: {error}"));
-        } else if let LoginError::EmailUnverified = error {
-            self.audit_refusal(format!("login at {connector}"), "EMAIL_UNVERIFIED");
+        } else if let LoginError::Denied { reason, user, .. } = error {
+            tracing::warn!(connector, user, "sign-in rejected: {reason}");
+            let of_user = if user.is_empty() { String::new() } else { format!(" of {user}") };
+            // The audit log merges the records of unknown callers that have the same refusal.
+            let refusal = format!("LOGIN_DENIED: {reason}");
+            self.audit_refusal(format!("login{of_user} at {connector}: {reason}"), &refusal);
         }
     }
 
@@ -486,6 +490,9 @@ fn to_application(response: &BrowserRequest) -> HttpResponse {
 
 /// The redirect, if the application is informed of the error.
 fn application_redirect(error: &LoginError) -> Option<HttpResponse> {
+    if let LoginError::Denied { response, .. } = error {
+        return response.as_deref().map(to_application);
+    }
     if let LoginError::InvalidRequest(refusal) = error {
         return match refusal {
             AuthorizationRejection::Redirect(response) => Some(to_application(response)),

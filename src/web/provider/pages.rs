@@ -3,6 +3,7 @@
 use actix_web::http::StatusCode;
 use askama::Template;
 use muster_identity::connectors::ConnectorError;
+use muster_identity::connectors::UNVERIFIED;
 use muster_log::{DeviceLogin, RejectionKind};
 use muster_login::provider::LoginError;
 use muster_login::provider::authorization_request::{AuthorizationRejection, RequestError};
@@ -225,12 +226,13 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             "The application's sign-in request is too large to be stored in a browser cookie.",
             ADMIN,
         ),
-        LoginError::EmailUnverified => Message::new(
+        LoginError::Denied { reason: UNVERIFIED, .. } => Message::new(
             StatusCode::FORBIDDEN,
             "Your e-mail address is not verified",
-            "Clusters accept only e-mail addresses that the identity provider has verified.",
+            "This server accepts only e-mail addresses that the identity provider has verified.",
             "Verify your address with your identity provider, and sign in again.",
         ),
+        LoginError::Denied { reason, .. } => connector_message(&ConnectorError::Denied(reason)),
         LoginError::NoDataKey => NO_DATA_KEY,
         LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
             RequestError::UnknownUserCode,
@@ -287,6 +289,12 @@ fn connector_message(error: &ConnectorError) -> Message<'static> {
             START_AGAIN,
         ),
         ConnectorError::Replayed => LOGIN_INVALID,
+        ConnectorError::AdmitsNobody => Message::new(
+            StatusCode::FORBIDDEN,
+            "This identity provider is turned off",
+            "Its settings on this server must be corrected. muster doctor says how.",
+            ADMIN,
+        ),
         ConnectorError::Denied(_) | ConnectorError::SecondFactorMissing { .. } => Message::new(
             StatusCode::FORBIDDEN,
             "You may not sign in",

@@ -157,6 +157,7 @@ async fn other_websites_are_refused_and_rate_limits_apply_behind_a_proxy() {
         "--console-url=https://console.example/console",
         "--trusted-proxy=127.0.0.1/32",
         "--rate-limit=open=1/1h",
+        "--insecure",
     ]);
     let send = |headers: &[&str]| server.send(POST_LIST, &[&[JSON], headers].concat(), "");
     for headers in [

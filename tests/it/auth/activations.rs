@@ -124,7 +124,7 @@ async fn the_login_with_another_provider_is_replaced_only_on_request() {
         ..OidcConfig::default()
     };
     let (member, cli) = start_member(&replicas, "one", activated(&other)).await;
-    let error = cli.fails(&["auth", "activate", "--require-email-verified"]);
+    let error = cli.fails(&["auth", "activate", "--scopes=openid,email"]);
     assert!(
         error.contains("another identity provider") && error.contains("--client-id"),
         "{error}"

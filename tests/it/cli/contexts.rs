@@ -79,21 +79,21 @@ fn commands_succeed_with_a_read_only_config_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sending_a_session_token_to_another_server_is_reported() {
+async fn a_session_token_is_sent_only_to_its_own_server() {
     let pachds = [TestPachd::start(11).await, TestPachd::start(11).await];
     let [own, other] = pachds.each_ref().map(|pachd| pachd.address.clone());
     let cli = Cli::new();
     let context = format!("{{\"pachd_address\": \"{own}\", \"session_token\": \"secret\"}}");
     cli.ok_with(&["config", "set", "context", "a"], &context);
     cli.ok(&["config", "set", "active-context", "a"]);
-    let is_reported = |address: &str| {
+    let is_withheld = |address: &str| {
         let variables = [("PACHD_ADDRESS", address)];
         let ran = run_with_variables(&cli, &variables, &["auth", "whoami"]);
         assert!(!ran.status.success(), "{ran:?}");
-        utf8(&ran.stderr).contains("session token of the context a")
+        utf8(&ran.stderr).contains("token of the context a is not sent")
     };
-    assert!(is_reported(&other));
-    assert!(!is_reported(&own));
+    assert!(is_withheld(&other));
+    assert!(!is_withheld(&own));
 }
 
 #[test]

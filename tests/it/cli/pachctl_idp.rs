@@ -238,8 +238,6 @@ async fn activation_configures_the_identity_provider() {
     assert!(configured.contains(&format!("\"client_secret\": \"{secret}\"")), "{configured}");
     cli.ok(&["auth", "activate", "--enterprise"]);
     assert_eq!(cli.ok(&["auth", "get-config"]), configured, "activation can be repeated");
-    cli.ok(&["auth", "activate", "--enterprise", "--require-email-verified"]);
-    assert!(cli.ok(&["auth", "get-config"]).contains("\"require_email_verified\": true"));
     let failed = cli.run(&["auth", "activate", "--enterprise", "--redirect", "nowhere"]);
     assert!(failed.err.contains("failed to configure OIDC in pachd"), "{failed:?}");
     assert_eq!(cli.ok(&["idp", "list-client"]), "pachd\n", "an existing client is not deleted");

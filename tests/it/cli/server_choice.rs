@@ -63,6 +63,7 @@ fn arguments(name: &str, command: &Command) -> String {
         "policy create" | "policy update" => "p --all --principal user:a --role repoReader",
         "silence end"
         | "silence delete"
+        | "cluster close"
         | "cluster rotate-secrets"
         | "connector check"
         | "replica add"

@@ -298,14 +298,15 @@ async fn environment_configures_the_provider_at_every_start() {
     replicas.terminate(0);
     let mut command = replicas.command(0);
     command.env("TRUSTED_PEERS", "[console, more]");
-    // The chart's example has this key, which Pachyderm ignores.
+    // The chart's example has Dex's spelling of this key.
     command.env("IDP_ADDITIONAL_CLIENTS", "- {id: more, name: More, redirectURIs: ['http://m']}\n");
     replicas.launch_command(0, &mut command);
     replicas.wait_replica_ready(0);
     wait_configured(&replicas, 0, 3);
     assert_eq!(root.connectors().await, connectors);
     let pachd = OidcClient { trusted_peers: owned(&["console", "more"]), ..pachd.clone() };
-    assert_eq!(root.clients().await, [more.clone(), pachd]);
+    let more = OidcClient { redirect_uris: owned(&["http://m"]), ..more.clone() };
+    assert_eq!(root.clients().await, [more, pachd]);
 }
 
 const CONNECTORS: &str =

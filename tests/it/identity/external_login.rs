@@ -53,7 +53,7 @@ async fn start_with_external_provider() -> (Replicas, MockOidcProvider) {
     for (id, groups) in [("company", false), ("groups", true)] {
         let config = json!({
             "issuer": company.issuer, "clientID": CLIENT_CREDENTIALS.0, "clientSecret": CLIENT_CREDENTIALS.1,
-            "insecureEnableGroups": groups,
+            "insecureEnableGroups": groups, "allowAnyAccount": true,
         });
         create_connector(&replicas.client(0), id, "oidc", &config.to_string()).await;
     }

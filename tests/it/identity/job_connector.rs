@@ -135,7 +135,7 @@ async fn no_connector_for_people_asserts_the_address_of_a_job() {
 }
 
 #[test]
-fn a_github_rule_that_a_fork_can_satisfy_gets_a_warning() {
+fn a_github_rule_that_a_fork_can_satisfy_is_a_fault() {
     for (claims, is_unsafe) in [
         (json!({"repository_id": 1, "ref": "refs/heads/main"}), true),
         (json!({"sub": "repo:a/b:environment:production"}), true),
@@ -144,8 +144,8 @@ fn a_github_rule_that_a_fork_can_satisfy_gets_a_warning() {
         (json!({"project_path": "a/b"}), false),
     ] {
         let rule = json!({"issuer": "https://ci.example", "audience": "a", "claims": claims});
-        let warnings = open("job", &rule).unwrap().warnings().concat();
-        assert_eq!(warnings.contains("pull_request_target"), is_unsafe, "{claims}");
+        let faults = open("job", &rule).unwrap().faults().concat();
+        assert_eq!(faults.contains("pull_request_target"), is_unsafe, "{claims}");
     }
 }
 

@@ -41,6 +41,21 @@ pub(super) async fn check_password(
 }
 
 #[tokio::test]
+async fn a_shared_address_signs_nobody_in_and_a_missing_name_denies_nobody() {
+    let Some(directory) = LdapServer::start() else { return };
+    let config = directory.connector_config(&json!({"userSearch": {"nameAttr": "displayName"}}));
+    let ann = check_password(&config, "ann", "ann's secret").await.unwrap().unwrap();
+    assert_eq!(ann.username, "ann");
+
+    let denied = check_password(&config, "twin1", "twin1's secret").await.unwrap_err();
+    assert!(denied.to_string().contains("has the same e-mail address"), "{denied}");
+    assert_eq!(connector(&config).shared_addresses().await.unwrap(), ["twin@example.com"]);
+
+    directory.set_attribute("twin2", "mail", "second@example.com");
+    assert!(check_password(&config, "twin1", "twin1's secret").await.unwrap().is_some());
+}
+
+#[tokio::test]
 async fn passwords_are_checked_with_each_encryption() {
     let Some(directory) = LdapServer::start() else { return };
     let plain = directory.without_tls();

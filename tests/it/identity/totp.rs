@@ -13,7 +13,7 @@ use crate::support::provider::{
     create_connector, login_url, redeem_code, refresh_tokens, start_provider,
     start_provider_with_key,
 };
-use crate::support::replicas::{Replicas, Setup, deferred_at};
+use crate::support::replicas::{Replicas, Setup};
 
 const STRICT: &str = "{id: test, type: mockPassword, name: T, version: 1, \
                       config: {username: admin, password: password, requireTOTP: true}}";

@@ -111,9 +111,13 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
           Muster: create the OIDC client a-console, redirecting to https://a.example/oauth
           pachd:  get the license from SERVER
           pachd:  activate auth, after which users and programs need a token and roles
+          pachd:  close the cluster: users have only the roles that somebody grants
           pachd:  log users in at ISSUER as client a
           pachd:  give robot:muster-agent the role clusterAdmin
           pachd:  create a token for robot:muster-agent
+        To let everybody who can sign in work there, as Pachyderm does, run afterwards:
+          muster policy create a-projectcreator --cluster a --principal allClusterUsers --role projectCreator
+          muster policy create a-projectwriter --cluster a --principal allClusterUsers --role projectWriter --project default
 
         cluster a is enrolled
         The cluster's root token is in muster-a/root-token: store it safely.

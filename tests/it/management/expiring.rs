@@ -43,7 +43,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
     let config = json!({
         "issuer": platform.issuer,
         "audience": issuer,
-        "claims": {"repository_id": 42, "ref": "refs/heads/main"},
+        "claims": {"repository_id": 42, "ref": "refs/heads/main"}, "allowForks": true,
         "groups": ["deployers"],
     });
     let file =

@@ -3,6 +3,7 @@
 mod administrator;
 mod agent;
 mod apply;
+mod closed_clusters;
 mod conditions;
 mod confirmation;
 mod convergence;

@@ -3,7 +3,7 @@
 use super::NO_SNAPSHOTS;
 use super::test_group::TestGroup;
 use crate::core::message::{Kind, PeerMessage, Pong};
-use crate::core::{Contact, Input, SnapshotPolicy, TimeoutTicks};
+use crate::core::{Input, SnapshotPolicy, TimeoutTicks};
 use crate::members::{
     LeaderPreference, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
     Timeouts,

@@ -10,6 +10,7 @@ use muster_pachyderm::auth_v2::{
     SetConfigurationResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_expanded;
 use tokio::time::timeout_at;
 use tonic::transport::Uri;
 use tonic::{Code, Request, Status};
@@ -45,6 +46,7 @@ impl AuthService {
         let stored = match given {
             None => None,
             Some(given) => {
+                require_expanded("client_secret", &given.client_secret)?;
                 check(&given)?;
                 self.check_issuer(&call, &given).await?;
                 Some(

@@ -13,6 +13,7 @@ use muster_pachyderm::auth_v2::{
     RevokeAuthTokenResponse, RevokeAuthTokensForUserRequest, RevokeAuthTokensForUserResponse,
     RotateRootTokenRequest, RotateRootTokenResponse, TokenInfo,
 };
+use muster_replica::status::require_expanded;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::auth::user_name::UserName;
@@ -192,6 +193,7 @@ fn check_root_token(token: &str) -> Result<(), Status> {
             limits::SECRET_BYTES_MAX
         )));
     }
+    require_expanded("the root token", token)?;
     if !token.is_empty() && token.len() < ROOT_TOKEN_BYTES_SAFE {
         tracing::warn!("the given root token is short and may be guessed: rotate it");
     }

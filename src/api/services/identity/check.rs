@@ -18,7 +18,7 @@ use muster_state::{LogTime, State};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use super::connectors::{issuer, require_effective_restrictions, warnings};
+use super::connectors::{issuer, warnings};
 use super::{ID_NOT_FOUND, IdentityService, RpcResult, with_warnings};
 use crate::services::management::directories::{limited, removal_at};
 
@@ -49,9 +49,7 @@ impl IdentityService {
             None => given,
         };
         let checked = self.validate(complete)?;
-        if has_config {
-            require_effective_restrictions(&checked)?;
-        }
+        self.require_no_faults(&state, &checked)?;
         stored::check(&checked.record).map_err(CallError::Rejected)?;
         let user = (!request.user.is_empty()).then_some(request.user.as_str());
         if user.is_some() && !checked.connector.can_search_users() {

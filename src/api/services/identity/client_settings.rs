@@ -8,6 +8,7 @@ use muster_proto::v1::{
     RotateClientSecretResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_expanded;
 use muster_replica::status::required;
 use muster_state::State;
 use muster_state::identity::clients::is_public;
@@ -98,6 +99,7 @@ impl IdentityService {
     ) -> RpcResult<RotateClientSecretResponse> {
         let RotateClientSecretRequest { id, secret, keep_seconds } = request;
         let (state, _) = self.admission.current_state(&call).await?;
+        require_expanded("the client secret", &secret)?;
         let client = find(&state, &id)?;
         if keep_seconds > KEEP_SECONDS_MAX {
             return Err(Status::invalid_argument(

@@ -12,6 +12,7 @@ use muster_pachyderm::identity_v2::{
     ListOidcClientsResponse, OidcClient, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_expanded;
 use muster_replica::status::required;
 use muster_state::State;
 use tonic::metadata::MetadataMap;
@@ -92,6 +93,7 @@ impl IdentityService {
 
         // pachctl always sends a secret, so it is updated only if the metadata names it.
         let secret_sealed = if fields.names("secret") {
+            require_expanded("the client secret", &given.secret)?;
             if given.secret.is_empty() {
                 return Err(Status::invalid_argument("update client: no client secret supplied"));
             }

@@ -35,7 +35,7 @@ impl IdentityService {
         let given = given.ok_or_else(|| required("CreateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
-        require_effective_restrictions(&checked)?;
+        self.require_no_faults(&state, &checked)?;
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, CreateConnector { connector }).await?;
         Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&state, &checked)))
@@ -67,7 +67,7 @@ impl IdentityService {
         };
 
         if has_config {
-            require_effective_restrictions(&checked)?;
+            self.require_no_faults(&state, &checked)?;
         }
 
         let connector = Some(checked.record.clone());
@@ -160,6 +160,15 @@ impl IdentityService {
         )))
     }
 
+    pub(super) fn require_no_faults(
+        &self,
+        state: &State,
+        checked: &CheckedConnector,
+    ) -> Result<(), Status> {
+        let stored = self.server.connector_set(state);
+        checked.require_no_faults(&stored).map_err(|error| setup_error(&error))
+    }
+
     pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
         validation::check_connector(given, &self.server.connectors, self.server.data_key())
             .map_err(|error| setup_error(&error))
@@ -208,15 +217,10 @@ impl IdentityService {
     }
 }
 
-pub(super) fn require_effective_restrictions(checked: &CheckedConnector) -> Result<(), Status> {
-    checked.require_effective_restrictions().map_err(|error| setup_error(&error))
-}
-
-/// Warnings for the administrator about a connector and its combination with others.
+/// Warnings for the administrator about a connector .
 pub(super) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
-    let has_others = state.identity().connectors().for_people().any(|other| other.id != *id);
-    let warnings = checked.warnings(issuer(state), has_others).into_iter();
+    let warnings = checked.warnings(issuer(state)).into_iter();
     warnings.map(|warning| format!("connector {id}: {warning}")).collect()
 }
 

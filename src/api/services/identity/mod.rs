@@ -5,6 +5,7 @@ mod check;
 mod client_settings;
 mod clients;
 mod connectors;
+mod issuer_probe;
 mod sessions;
 mod settings;
 
@@ -78,7 +79,7 @@ fn setup_error(error: &ValidationError) -> Status {
     match error {
         ValidationError::Secret(_) => Status::failed_precondition(error.to_string()),
         ValidationError::InvalidIssuer
-        | ValidationError::IgnoredRestrictions(_)
+        | ValidationError::Unsafe(_)
         | ValidationError::InvalidDuration(_)
         | ValidationError::MissingField(_)
         | ValidationError::Connector(_) => Status::invalid_argument(error.to_string()),

@@ -1,5 +1,6 @@
 //! The issuer URL and the token lifetimes of the identity provider.
 
+use muster_base::net::metadata::FORCE_ISSUER;
 use muster_identity::issuer::DEFAULT_ISSUER;
 use muster_identity::validation;
 use muster_log::{ConfigureIdentity, IdentityConfig};
@@ -12,6 +13,7 @@ use muster_replica::status::required;
 use muster_state::State;
 use tonic::{Request, Response, Status};
 
+use super::issuer_probe;
 use super::{IdentityService, setup_error, with_warnings};
 
 impl IdentityService {
@@ -21,6 +23,7 @@ impl IdentityService {
         request: Request<SetIdentityServerConfigRequest>,
     ) -> Result<Response<SetIdentityServerConfigResponse>, Status> {
         let (state, _) = self.admission.current_state(&call).await?;
+        let is_forced = request.metadata().contains_key(FORCE_ISSUER);
         let given = request.into_inner().config;
         let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
         if self.server.config.environment.identity.settings.is_some() {
@@ -32,6 +35,9 @@ impl IdentityService {
 
         let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
         let changes = check_change(&state, &mut config)?;
+        if !is_forced && self.server.config.new_issuer.as_ref() != Some(&config.issuer) {
+            Box::pin(issuer_probe::require_answer(self.server, &state, &config.issuer)).await?;
+        }
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
         self.server.identity.send(call, command).await?;

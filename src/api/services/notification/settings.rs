@@ -8,6 +8,7 @@ use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
 use muster_notifications::credentials::{self, Credentials};
 use muster_notifications::{check_receiver_url, is_email_address};
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverCredentials};
+use muster_replica::status::require_expanded;
 use muster_replica::status::required;
 use muster_replica::{CallError, receiver_url};
 use muster_state::events::severity_name;
@@ -180,7 +181,14 @@ pub(super) fn given_credentials(given: ReceiverCredentials) -> Result<Credential
         })
     });
     let headers = headers.collect::<Result<_, _>>()?;
+    for line in &given.headers {
+        let value = line.split_once(':').map_or("", |(_, value)| value.trim());
+        require_expanded("a header", value.strip_prefix("Bearer ").unwrap_or(value))?;
+    }
     let ReceiverCredentials { username, password, token, routing_key, .. } = given;
+    require_expanded("the password", &password)?;
+    require_expanded("the token", &token)?;
+    require_expanded("the routing key", &routing_key)?;
     Ok(Credentials { username, password, token, routing_key, headers })
 }
 

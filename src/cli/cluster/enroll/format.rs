@@ -14,6 +14,7 @@ use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
 use crate::arguments::confirm::ConfirmOptions;
+use crate::cluster::default_roles::DEFAULT_ROLES;
 use crate::cluster::effects::{self, EffectJson};
 use crate::format::table::{or_dash, properties};
 use crate::output;
@@ -74,6 +75,11 @@ impl Enrollment<'_> {
         } else if plan.progress.is_activating {
             changes.push("finish the activation of auth".to_owned());
         }
+        if plan.progress.is_activating {
+            changes.push(
+                "close the cluster: users have only the roles that somebody grants".to_owned(),
+            );
+        }
         if let Some(login) = &plan.login {
             changes.push(login_change(facts.login.as_ref(), login));
         }
@@ -103,7 +109,16 @@ impl Enrollment<'_> {
         }
         let changes = output::lines(changes.iter().map(|it| format!("  {it}")));
         let effects = preview.effects.as_ref().map(effects::text).unwrap_or_default();
-        format!("{head}plan:\n{changes}{effects}")
+        let mut text = format!("{head}plan:\n{changes}{effects}");
+        if plan.progress.is_activating {
+            text.push_str(
+                "To let everybody who can sign in work there, as Pachyderm does, run afterwards:\n",
+            );
+            let commands =
+                DEFAULT_ROLES.map(|it| format!("  {}", it.opening_command(&self.args.id)));
+            text.push_str(&output::lines(commands));
+        }
+        text
     }
 
     pub(super) fn result_text(&self, plan: &EnrollPlan) -> String {

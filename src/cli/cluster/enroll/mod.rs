@@ -341,6 +341,8 @@ impl Enrollment<'_> {
                 Failure::new("cannot activate auth for repos and pipelines")
                     .cause(failure.summary())
             })?;
+            // Before the login is set, so that no user ever has these roles.
+            self.pachd.close().await?;
             progress.is_activating = false;
         }
 

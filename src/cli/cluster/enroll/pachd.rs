@@ -9,10 +9,12 @@ use muster_pachyderm::auth_v2::{
 use muster_pachyderm::enterprise_v2 as enterprise;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, HeartbeatRequest, State};
 use muster_proto::v1::ListEnrollmentTokensRequest;
+use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use tonic::{Code, Status};
 
 use crate::client::connect::Server;
 use crate::client::failures::is_auth_inactive;
+use crate::cluster::default_roles::DEFAULT_ROLES;
 use crate::output::{Exit, Failure};
 use crate::pachctl::auth::if_implemented;
 use crate::pachctl::auth::login_setup::current_login;
@@ -160,6 +162,26 @@ impl Pachd {
         self.0.set_token(root_token)
     }
 
+    /// Takes the roles away that the activation of auth has given to all users.
+    pub(super) async fn close(&self) -> Result<(), Failure> {
+        for default in DEFAULT_ROLES {
+            let request = ModifyRoleBindingRequest {
+                resource: Some(default.resource()),
+                principal: ALL_CLUSTER_USERS.to_owned(),
+                roles: Vec::new(),
+            };
+            match self.0.call(self.0.auth().modify_role_binding(request)).await {
+                Ok(_) => (),
+                // The project was deleted, or this version of pachd has no projects.
+                Err(status) if !default.project.is_empty() && lacks_resource(&status) => (),
+                Err(status) => {
+                    return Err(self.failure("take the default roles from all users", &status));
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn set_login(&self, login: OidcConfig) -> Result<(), Failure> {
         let reach = format!("pachd must reach the issuer {}", login.issuer);
         let request = SetConfigurationRequest { configuration: Some(login) };
@@ -193,6 +215,11 @@ impl Pachd {
         let response = self.0.call(self.0.enterprise().heartbeat(HeartbeatRequest {})).await;
         response.map(drop).map_err(|it| self.failure("send a heartbeat", &it))
     }
+}
+
+fn lacks_resource(status: &Status) -> bool {
+    let texts = ["no role binding exists", "not found", "unknown resource type"];
+    status.code() == Code::NotFound || texts.iter().any(|text| status.message().contains(text))
 }
 
 /// Without a valid license, pachd refuses all but administrators, with the code `Unknown`.

@@ -1,8 +1,12 @@
 //! Activates auth.
 
 use clap::Args;
+use muster_base::secrets::entropy;
 use muster_pachyderm::auth_v2::ActivateRequest;
+use muster_pachyderm::auth_v2::WhoAmIRequest;
+use muster_state::auth::principal;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::{Code, Status};
 
 use super::login_setup::{LoginFlags, LoginSetup, current_login};
 use super::{IgnoredArgs, ServerArgs, if_implemented, read_token, store_token};
@@ -37,16 +41,28 @@ impl Activate {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let which = self.on.context_kind();
         let mut server = Server::open(invocation, which).await?;
-        let root_token = if self.supply_root_token { read_token()? } else { String::new() };
+        // A token that the server generates would be gone with a lost response, and there is no second one.
+        let root_token = if self.supply_root_token { read_token()? } else { entropy::uuid() };
 
-        let response = server.call(server.auth().activate(ActivateRequest { root_token })).await;
+        let request = ActivateRequest { root_token: root_token.clone() };
+        let response = match server.call(server.auth().activate(request)).await {
+            Ok(activated) => Ok(activated.pach_token),
+            // A server can also have activated auth itself, with the token of its configuration.
+            Err(status)
+                if (self.supply_root_token || may_be_done(&status))
+                    && is_root_token(&mut server, &root_token).await =>
+            {
+                Ok(root_token)
+            }
+            Err(status) => Err(status),
+        };
         let was_active = response.is_err();
         match response {
-            Ok(activated) => {
-                use_root_token(&mut server, &activated.pach_token, invocation)?;
-            }
+            Ok(token) => use_root_token(&mut server, &token, invocation)?,
             // A repeated activation uses the token that the first one stored.
-            Err(status) if status.message().contains(ALREADY_ACTIVATED) => (),
+            Err(status) if status.message().contains(ALREADY_ACTIVATED) => {
+                server.confirm("Auth was already active, so there is no new root token");
+            }
             Err(status) => {
                 return Err(
                     failure_without_code(&status).context("error activating Pachyderm auth")
@@ -71,6 +87,25 @@ impl Activate {
         server.confirm("Auth is active");
         Ok(())
     }
+}
+
+/// Whether the activation may have succeeded.
+fn may_be_done(status: &Status) -> bool {
+    let is_unknown = [Code::DeadlineExceeded, Code::Unavailable, Code::Cancelled, Code::Unknown];
+    is_unknown.contains(&status.code()) && !status.message().contains(ALREADY_ACTIVATED)
+}
+
+async fn is_root_token(server: &mut Server, token: &str) -> bool {
+    if server.set_token(token).is_err() {
+        return false;
+    }
+    let caller = server.call(server.auth().who_am_i(WhoAmIRequest {})).await;
+    let is_root = caller.is_ok_and(|caller| caller.username == principal::ROOT);
+    if !is_root {
+        let stored = server.context.context.session_token.clone();
+        drop(server.set_token(&stored));
+    }
+    is_root
 }
 
 /// Uses a new root token for further requests, prints it, and stores it in the context.

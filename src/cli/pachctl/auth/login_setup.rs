@@ -51,9 +51,6 @@ pub(super) struct LoginFlags {
     /// cluster, `email,profile,groups,openid`.
     #[arg(long, value_delimiter = ',')]
     scopes: Option<Vec<String>>,
-    /// Reject users whose e-mail address the identity provider has not verified.
-    #[arg(long, conflicts_with = "without_provider")]
-    require_email_verified: bool,
 }
 
 /// The login settings of a server; none if it has none.
@@ -222,7 +219,6 @@ impl LoginSetup<'_> {
             client_id: flags.client_id.clone().unwrap_or(base.client_id),
             redirect_uri: flags.redirect.clone().unwrap_or(base.redirect_uri),
             scopes: flags.scopes.as_deref().map_or(base.scopes, without_empty),
-            require_email_verified: flags.require_email_verified || base.require_email_verified,
             ..base
         }
     }

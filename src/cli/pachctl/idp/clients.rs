@@ -140,19 +140,8 @@ async fn configure(
 
 /// The fields that the document contains. Their values replace the stored ones, even empty lists.
 fn given_fields(given: &Value, with_secret: bool) -> Vec<&'static str> {
-    let spellings = [
-        ("name", "name"),
-        ("redirect_uris", "redirectUris"),
-        ("trusted_peers", "trustedPeers"),
-        ("secret", "secret"),
-    ];
-    let is_set = |key: &str| given.get(key).is_some_and(|value| !value.is_null());
-    spellings
-        .into_iter()
-        .filter(|(snake, camel)| is_set(snake) || is_set(camel))
-        .map(|(snake, _)| snake)
-        .filter(|name| with_secret || *name != "secret")
-        .collect()
+    let names = ["name", "redirect_uris", "trusted_peers", "secret"].into_iter();
+    names.filter(|name| is_given(given, name) && (with_secret || *name != "secret")).collect()
 }
 
 /// The names of the settings that the document contains, in any spelling.
@@ -164,14 +153,16 @@ fn given_settings(given: &Value) -> Vec<String> {
         "post_logout_redirect_uris",
         "backchannel_logout_uri",
     ];
-    let is_set = |name: &&str| {
-        let mut keys =
-            given.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-        keys.any(|(key, _)| {
-            key == name || (key.eq_ignore_ascii_case(&name.replace('_', "")) && is_known(key))
-        })
-    };
+    let is_set = |name: &&str| is_given(given, name);
     names.into_iter().filter(is_set).map(str::to_owned).collect()
+}
+
+/// Whether the document has this field, in any spelling.
+fn is_given(given: &Value, name: &str) -> bool {
+    let mut keys = given.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    keys.any(|(key, _)| {
+        key == name || (key.eq_ignore_ascii_case(&name.replace('_', "")) && is_known(key))
+    })
 }
 
 fn is_known(key: &str) -> bool {

@@ -8,6 +8,7 @@ pub(crate) mod connectors;
 use std::fmt::Display;
 
 use clap::{Args, Subcommand};
+use muster_base::net::metadata::FORCE_ISSUER;
 use muster_config::SettingsDocument;
 use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, SetIdentityServerConfigRequest,
@@ -16,6 +17,7 @@ use muster_proto::v1::{RotateSigningKeyRequest, UnlockPasswordRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tonic::metadata::MetadataValue;
 
 use super::input;
 use crate::arguments::listing::ListStyle;
@@ -30,7 +32,13 @@ use crate::output::{self, Failure};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Idp {
     /// Replace the settings of the identity provider.
-    SetConfig(DocumentArgs),
+    SetConfig {
+        #[command(flatten)]
+        document: DocumentArgs,
+        /// Accept an issuer at which Muster does not answer, although there are managed clusters.
+        #[arg(long)]
+        force: bool,
+    },
     /// Print the settings of the identity provider.
     GetConfig(Shown),
     /// Create a connector to an upstream identity provider or an LDAP directory.
@@ -103,7 +111,7 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
     // The command connects before any document is read, as in pachctl.
     let server = Server::open(invocation, ContextKind::Enterprise).await?;
     match command {
-        Idp::SetConfig(document) => set_config(&server, &document).await,
+        Idp::SetConfig { document, force } => set_config(&server, &document, force).await,
         Idp::GetConfig(shown) => get_config(&server, shown).await,
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
@@ -123,9 +131,13 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
     }
 }
 
-async fn set_config(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+async fn set_config(server: &Server, document: &DocumentArgs, force: bool) -> Result<(), Failure> {
     let settings: SettingsDocument = parse_known(document.read()?)?;
-    let request = SetIdentityServerConfigRequest { config: Some(settings.into()) };
+    let mut request =
+        tonic::Request::new(SetIdentityServerConfigRequest { config: Some(settings.into()) });
+    if force {
+        request.metadata_mut().insert(FORCE_ISSUER, MetadataValue::from_static("true"));
+    }
     let response = server.call(server.identity().set_identity_server_config(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
     server.confirm("Stored the settings of the identity provider");

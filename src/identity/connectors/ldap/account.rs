@@ -54,7 +54,7 @@ pub(super) fn check_after_bind(user: &LdapEntry, now: u64) -> Result<(), Connect
 }
 
 /// Denies accounts that are disabled or expired.
-fn check_enabled(user: &LdapEntry, now: u64) -> Result<(), ConnectorError> {
+pub(super) fn check_enabled(user: &LdapEntry, now: u64) -> Result<(), ConnectorError> {
     if is_disabled(user, now) {
         return Err(denied(user, "the account is disabled"));
     }

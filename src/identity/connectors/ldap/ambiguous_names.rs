@@ -58,7 +58,8 @@ async fn user_warnings(settings: &Arc<LdapSettings>) -> Vec<String> {
     let users = &settings.users;
     let conditions: Vec<String> =
         users.login_attributes.iter().map(|it| presence_condition(it)).collect();
-    let found = read(settings, &users.search, &conditions, users.address_attribute()).await;
+    let attributes = requested_attributes([users.address_attribute()].into_iter());
+    let found = read(settings, &users.search, &conditions, attributes).await;
     let remedy = if users.email_suffix.is_empty() {
         "set userSearch.emailAttr to a unique attribute, such as userPrincipalName"
     } else {
@@ -73,7 +74,8 @@ async fn group_warnings(settings: &Arc<LdapSettings>, restrictions: &Restriction
         groups.matchers.iter().map(|it| presence_condition(&it.group)).collect();
     // In Active Directory, a group without members lacks their attribute.
     conditions.push("(objectClass=group)".to_owned());
-    let found = read(settings, &groups.search, &conditions, &groups.name_attribute).await;
+    let attributes = requested_attributes([&groups.name_attribute].into_iter());
+    let found = read(settings, &groups.search, &conditions, attributes).await;
     let name = |group: &LdapEntry| {
         let name = group.value(&groups.name_attribute)?;
         restrictions.keeps_group(name).then(|| name.to_owned())
@@ -83,17 +85,16 @@ async fn group_warnings(settings: &Arc<LdapSettings>, restrictions: &Restriction
     describe("groups", found, name, remedy)
 }
 
-/// Reads one attribute of the entries that match one of the conditions, with a new connection.
-async fn read(
+/// Reads the entries that match one of the conditions, with a new connection.
+pub(super) async fn read(
     settings: &Arc<LdapSettings>,
     search: &LdapSearch,
     conditions: &[String],
-    attribute: &String,
+    attributes: Vec<String>,
 ) -> Found {
     let settings = Arc::clone(settings);
     let search = search.clone();
     let filter = search.filter(&conditions.concat());
-    let attributes = requested_attributes([attribute].into_iter());
     run_with_timeout(with_timeout(async move {
         let (_, mut connection) = servers::connect(&settings).await?;
         let found = connection.sample(&search, &filter, &attributes, ENTRIES_MAX).await;

@@ -237,11 +237,8 @@ async fn check_users(
     }
 
     require_attribute(&found, "idAttr", &users.id_attribute)?;
-    if users.email_suffix.is_empty() {
-        require_attribute(&found, "emailAttr", &users.email_attribute)?;
-    }
-    require_attribute(&found, "nameAttr", &users.name_attribute)?;
-    require_attribute(&found, "preferredUsernameAttr", &users.preferred_name_attribute)?;
+    let key = if users.email_suffix.is_empty() { "emailAttr" } else { "nameAttr" };
+    require_attribute(&found, key, users.address_attribute())?;
     for matcher in matchers.iter().filter(|matcher| !matcher.uses_token_groups()) {
         require_attribute(&found, "userAttr", &matcher.user)?;
     }

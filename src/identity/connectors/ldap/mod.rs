@@ -13,6 +13,7 @@ mod messages;
 mod results;
 mod servers;
 mod settings;
+mod shared_addresses;
 mod tls_errors;
 mod transport;
 
@@ -87,9 +88,7 @@ impl PasswordConnector for LdapConnector {
                 connection.close().await;
                 return found.map(|_| None);
             };
-            if requirements.groups && settings.groups.is_some() {
-                connection.bind_for_search(&settings).await?;
-            }
+            connection.bind_for_search(&settings).await?;
             let identity =
                 load_identity(connection, &settings, &person, login, requirements).await?;
             Ok(Some(ConnectorIdentity { directory_server: Some(server.name), ..identity }))
@@ -144,6 +143,10 @@ impl IdentitySource for LdapConnector {
 
     async fn check(&self, request: CheckRequest<'_>) -> CheckReport {
         self.report(request.user, request.restrictions).await
+    }
+
+    async fn shared_addresses(&self) -> Result<Vec<String>, ConnectorError> {
+        shared_addresses::all(&self.settings).await
     }
 
     fn can_search_users(&self) -> bool {
@@ -237,16 +240,19 @@ async fn load_identity(
         let dn = muster_text::escape::escape_line(&person.dn);
         ConnectorError::InvalidConfig(format!("the user's entry has no {attribute}: {dn}"))
     };
-    let attribute_value = |attribute: &str| match person.value(attribute) {
-        _ if attribute.is_empty() => Ok(String::new()),
-        Some(value) => Ok(value.to_owned()),
-        None => Err(missing(attribute)),
+
+    // A name is only shown, so its absence denies nobody.
+    let name = |attribute: &str| match attribute {
+        "" => String::new(),
+        _ => person.value(attribute).unwrap_or(&login).to_owned(),
     };
 
-    let user_id = attribute_value(&users.id_attribute)?;
-    let username = attribute_value(&users.name_attribute)?;
+    let user_id = person.value(&users.id_attribute).ok_or_else(|| missing(&users.id_attribute))?;
+    let user_id = user_id.to_owned();
+    let username = name(&users.name_attribute);
+    let preferred_username = name(&users.preferred_name_attribute);
     let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;
-    let preferred_username = attribute_value(&users.preferred_name_attribute)?;
+    shared_addresses::require_own(&mut connection, settings, person).await?;
     let groups = match &settings.groups {
         Some(groups) if requirements.groups => {
             groups::search_groups(&mut connection, groups, person).await?

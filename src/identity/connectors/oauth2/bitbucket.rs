@@ -15,6 +15,7 @@ use super::api::{Api, in_parallel};
 use super::membership::keep_required;
 use super::tokens::{ClientAuthentication, Rejection};
 use super::{Dialect, Endpoints, Service, custom_urls, flag, flow, identity, urls};
+use crate::connectors::faults::MissingRestriction;
 
 struct Bitbucket {
     base: Url,
@@ -89,8 +90,8 @@ impl Service for Bitbucket {
         rejection.description.contains("refresh_token")
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
-        self.required_groups.is_empty().then_some("teams")
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        self.required_groups.is_empty().then_some(MissingRestriction::Any("teams"))
     }
 
     fn has_groups(&self) -> bool {

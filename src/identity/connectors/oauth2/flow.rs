@@ -14,6 +14,7 @@ use super::super::{
 use super::Service;
 use super::api::{Api, TOKEN_REJECTED};
 use super::tokens::{Credentials, TokenClient};
+use crate::connectors::faults::MissingRestriction;
 use crate::pkce::challenge_of;
 
 /// Errors in a callback for which the client's settings are to blame, not the user.
@@ -138,7 +139,7 @@ impl RedirectConnector for OAuthConnector {
         if self.redirect_uri.is_empty() { None } else { Some(&self.redirect_uri) }
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
         self.service.missing_restriction()
     }
 }

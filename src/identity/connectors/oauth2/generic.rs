@@ -16,6 +16,7 @@ use super::super::{
 use super::api::{Api, TOKEN_REJECTED};
 use super::tokens::{ClientAuthentication, Rejection, TokenClient};
 use super::{Dialect, Endpoints, Service, flag, flow, identity};
+use crate::connectors::faults::MissingRestriction;
 
 /// How Gitea describes an invalid code or refresh token.
 const GITEA_GRANT_ERRORS: [&str; 3] =
@@ -107,6 +108,10 @@ impl Service for Generic {
             "unauthorized_client" => GITEA_GRANT_ERRORS.contains(&description.as_str()),
             _ => false,
         }
+    }
+
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        MissingRestriction::at(&self.authorization)
     }
 
     fn has_groups(&self) -> bool {

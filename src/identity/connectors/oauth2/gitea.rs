@@ -14,6 +14,7 @@ use super::api::Api;
 use super::membership::{NOT_IN_ORGS, Organization, organizations};
 use super::tokens::Rejection;
 use super::{Endpoints, Service, flag, flow, identity, text_or};
+use crate::connectors::faults::MissingRestriction;
 
 struct Gitea {
     base: Url,
@@ -71,8 +72,8 @@ impl Service for Gitea {
         rejection.code == "unauthorized_client" && !rejection.description.contains("secret")
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
-        self.organizations.is_empty().then_some("orgs")
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        self.organizations.is_empty().then_some(MissingRestriction::Any("orgs"))
     }
 
     fn has_groups(&self) -> bool {

@@ -17,6 +17,7 @@ use super::api::{Api, in_parallel};
 use super::membership::{NOT_IN_ORGS, Organization, organizations};
 use super::tokens::Rejection;
 use super::{Endpoints, Service, custom_urls, flag, flow, identity, text_or, urls};
+use crate::connectors::faults::MissingRestriction;
 
 struct GitHub {
     base: Url,
@@ -162,8 +163,8 @@ impl Service for GitHub {
         matches!(rejection.code.as_str(), "bad_verification_code" | "bad_refresh_token")
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
-        matches!(self.groups, Groups::None | Groups::All).then_some("orgs")
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        matches!(self.groups, Groups::None | Groups::All).then_some(MissingRestriction::Any("orgs"))
     }
 
     fn has_groups(&self) -> bool {
@@ -175,7 +176,7 @@ impl Service for GitHub {
         api: &Api<'_>,
         wants_groups: bool,
     ) -> Result<ConnectorIdentity, ConnectorError> {
-        let user: User = api.account(request(endpoint(&self.api, &["user"], &[]))).await?;
+        let user: User = api.account(RestRequest::get(endpoint(&self.api, &["user"], &[]))).await?;
         let email = match user.email {
             Some(public) if !public.is_empty() && self.preferred_domain.is_empty() => public,
             _ => self.email(api).await?,
@@ -206,7 +207,7 @@ impl GitHub {
         name: &str,
     ) -> Result<Vec<T>, ConnectorError> {
         let first = endpoint(&self.api, &["user", name], &[("per_page", "100")]);
-        api.linked_pages(first, request).await
+        api.linked_pages(first, RestRequest::get).await
     }
 
     async fn email(&self, api: &Api<'_>) -> Result<String, ConnectorError> {
@@ -271,7 +272,8 @@ impl GitHub {
         login: &str,
         organization: &str,
     ) -> Result<bool, ConnectorError> {
-        let ask = |list| request(endpoint(&self.api, &["orgs", organization, list, login], &[]));
+        let ask =
+            |list| RestRequest::get(endpoint(&self.api, &["orgs", organization, list, login], &[]));
         let mut response = api.send(ask("members")).await?;
         if response.status == 302 {
             // The token may not see private members.
@@ -308,8 +310,4 @@ impl GitHub {
         }
         names
     }
-}
-
-fn request(url: Url) -> RestRequest {
-    RestRequest::get(url).header("x-github-api-version", "2022-11-28")
 }

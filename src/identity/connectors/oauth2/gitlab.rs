@@ -14,6 +14,7 @@ use super::super::{
 use super::api::{ACCOUNT_BLOCKED, Api, in_parallel};
 use super::membership::keep_required;
 use super::{Endpoints, Service, flag, flow, identity, text_or};
+use crate::connectors::faults::MissingRestriction;
 
 /// The lowest access level that subgroups inherit.
 const GUEST: &str = "10";
@@ -103,8 +104,8 @@ impl Service for GitLab {
         }
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
-        self.required_groups.is_empty().then_some("groups")
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        self.required_groups.is_empty().then_some(MissingRestriction::Any("groups"))
     }
 
     fn has_groups(&self) -> bool {

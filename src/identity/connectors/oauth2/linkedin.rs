@@ -14,6 +14,7 @@ use super::super::{
 use super::api::Api;
 use super::tokens::Rejection;
 use super::{Dialect, Endpoints, Service, custom_urls, flow, identity, is_true, text_or, urls};
+use crate::connectors::faults::MissingRestriction;
 
 struct LinkedIn {
     base: Url,
@@ -62,8 +63,8 @@ impl Service for LinkedIn {
         ["authorization code", "refresh token"].iter().any(names_grant)
     }
 
-    fn missing_restriction(&self) -> Option<&'static str> {
-        Some("allowedEmailDomains")
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        Some(MissingRestriction::Any("allowedEmailDomains"))
     }
 
     fn has_groups(&self) -> bool {

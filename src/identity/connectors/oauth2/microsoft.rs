@@ -18,6 +18,7 @@ use super::api::{Api, in_parallel};
 use super::membership::require_any;
 use super::tokens::{Rejection, TokenClient};
 use super::{Dialect, Endpoints, Service, flag, flow, identity};
+use crate::connectors::faults::MissingRestriction;
 
 /// The limit of `getByIds`.
 const IDS_PER_REQUEST_MAX: usize = 1000;
@@ -116,12 +117,6 @@ fn check_settings(
         ));
     }
 
-    if !service.has_groups() {
-        config.warn(
-            "accounts that your organization does not manage can sign in, even with \
-             allowedEmailDomains: set tenant to the ID of your tenant",
-        );
-    }
     let fields = ["", "name", "email", "mailNickname", "onPremisesSamAccountName"];
     if !fields.contains(&service.preferred_username_field.as_str()) {
         config.warn(
@@ -180,6 +175,14 @@ impl Service for Microsoft {
     /// Conditional Access, or a withdrawn consent, requires a new login.
     fn rejects_grant(&self, rejection: &Rejection) -> bool {
         matches!(rejection.code.as_str(), "interaction_required" | "consent_required")
+    }
+
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        // An organization must own the domain of its principal names, unlike a personal account.
+        if self.tenant.eq_ignore_ascii_case("organizations") {
+            return Some(MissingRestriction::Any("tenant"));
+        }
+        (!self.has_groups()).then_some(MissingRestriction::Only("tenant"))
     }
 
     /// Groups of other tenants could have any name.

@@ -26,6 +26,7 @@ use super::config_object::ConfigObject;
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::rest::{RestClient, parse_url};
 use super::{CheckReport, ConnectorIdentity, ConnectorLoginRequest, LoginRequirements};
+use crate::connectors::faults::MissingRestriction;
 
 /// What differs between the types.
 #[async_trait]
@@ -51,7 +52,7 @@ trait Service: Send + Sync {
     fn has_groups(&self) -> bool;
 
     /// For a service where anybody may register: the absent setting that would keep strangers out.
-    fn missing_restriction(&self) -> Option<&'static str> {
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
         None
     }
 

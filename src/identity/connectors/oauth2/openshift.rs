@@ -81,12 +81,7 @@ impl Service for OpenShift {
         let groups = groups.unwrap_or_default();
         require_any(&groups, &self.required_groups)?;
         let identity = identity(text_or(uid, &name), name.clone(), name.clone());
-        Ok(ConnectorIdentity {
-            preferred_username: name,
-            email_verified: false,
-            groups,
-            ..identity
-        })
+        Ok(ConnectorIdentity { preferred_username: name, groups, ..identity })
     }
 
     /// The server gives the same error for an unknown code and for a wrong secret. So this only

@@ -52,13 +52,6 @@ impl ClaimMapping {
         let reads_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
         let skips_email_verification =
             config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
-        if skips_email_verification {
-            config.warn(
-                "insecureSkipEmailVerified accepts unverified addresses: a user who enters another \
-                 user's address at the provider signs in as that user",
-            );
-        }
-
         Ok(ClaimMapping {
             user_id: vec![config.string_or("userIDKey", "sub")?],
             username: vec![config.string_or("userNameKey", "name")?],

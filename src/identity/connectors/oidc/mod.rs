@@ -22,6 +22,7 @@ use super::{
     CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
     LoginRequirements,
 };
+use crate::connectors::faults::MissingRestriction;
 use crate::oidc_client::{
     Account, AuthorizationError, CodeExchange, LoginSecrets, OidcError, RelyingParty,
 };
@@ -151,6 +152,16 @@ impl OidcConnector {
 
 #[async_trait]
 impl RedirectConnector for OidcConnector {
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        if self.client_config.issuer.starts_with("https://accounts.google.com") {
+            return self
+                .hosted_domains
+                .is_empty()
+                .then_some(MissingRestriction::Only("hostedDomains"));
+        }
+        MissingRestriction::at(&self.client_config.issuer.parse().ok()?)
+    }
+
     async fn login_url(&self, request: ConnectorLoginRequest) -> Result<String, ConnectorError> {
         let mut client_config = self.client_config_for(&request.callback)?;
         if request.requirements.offline_access {

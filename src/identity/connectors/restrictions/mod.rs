@@ -19,12 +19,21 @@ use super::job::is_job_address;
 /// Setting with the prefix of groups that no other connector may assert.
 const GROUP_PREFIX: &str = "groupPrefix";
 
+/// The one denial that users can repair themselves.
+pub const UNVERIFIED: &str = "the identity provider has not verified the e-mail address";
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Restrictions {
     /// Allowed domains of e-mail addresses; empty for any.
     domains: Vec<AllowedDomain>,
+    /// Whether the provider controls its addresses, whatever it says about their verification.
+    trusts_addresses: bool,
+    /// Whether the connector is meant to admit accounts that no restriction names.
+    allows_any_account: bool,
     /// Added to the name of each group.
     group_prefix: String,
+    /// Whether `groupPrefix` is given. An empty one says that groups are shared on purpose.
+    has_group_prefix: bool,
     /// Selects groups by their name at the identity provider.
     groups_filter: Option<Regex>,
     /// If not empty, users without any of these are rejected.
@@ -80,10 +89,16 @@ impl Restrictions {
         // As in Dex, a SAML connector drops the other groups only with `filterGroups`.
         let is_filter =
             kind != ConnectorType::Saml || config.boolean("filterGroups")? == Some(true);
+        let group_prefix = config.optional_string(GROUP_PREFIX)?;
         Ok(Restrictions {
             domains,
             drops_other_groups: is_filter && !allowed_groups.is_empty(),
-            group_prefix: config.string(GROUP_PREFIX)?,
+            // OpenShift has user names instead, which its users cannot choose.
+            trusts_addresses: config.boolean("insecureSkipEmailVerified")? == Some(true)
+                || kind == ConnectorType::Openshift,
+            allows_any_account: config.boolean("allowAnyAccount")? == Some(true),
+            has_group_prefix: group_prefix.is_some(),
+            group_prefix: group_prefix.unwrap_or_default(),
             groups_filter: groups_filter(config)?,
             allowed_groups,
             affixes: GroupAffixes::new(&mut modifications)?,
@@ -99,8 +114,16 @@ impl Restrictions {
         self.domains.is_empty()
     }
 
-    pub(super) fn allows_any_group(&self) -> bool {
-        self.group_prefix.is_empty() && !self.drops_other_groups && self.groups_filter.is_none()
+    pub(super) fn allows_any_account(&self) -> bool {
+        self.allows_any_account
+    }
+
+    pub(super) fn trusts_addresses(&self) -> bool {
+        self.trusts_addresses
+    }
+
+    pub(super) fn has_group_prefix(&self) -> bool {
+        self.has_group_prefix || !self.affixes.prefix.is_empty() || !self.affixes.suffix.is_empty()
     }
 
     /// Whether users get the group with this name at the identity provider.
@@ -119,16 +142,22 @@ impl Restrictions {
         mut identity: ConnectorIdentity,
     ) -> Result<ConnectorIdentity, ConnectorError> {
         if is_job_address(&identity.email) {
-            return Err(denied(&identity, "the domain of the e-mail address is reserved for jobs"));
+            return Err(ConnectorError::Denied(
+                "the domain of the e-mail address is reserved for jobs",
+            ));
+        }
+        identity.email_verified |= self.trusts_addresses;
+        // Without an address, a user is nobody to Muster and the clusters.
+        if !identity.email_verified && !identity.email.is_empty() {
+            return Err(ConnectorError::Denied(UNVERIFIED));
         }
         if !self.allows_email(&identity.email) {
-            return Err(denied(
-                &identity,
+            return Err(ConnectorError::Denied(
                 "the e-mail address is in none of the connector's allowedEmailDomains",
             ));
         }
         let Some(groups) = self.granted_groups(std::mem::take(&mut identity.groups)) else {
-            return Err(denied(&identity, "the user is in none of the allowedGroups"));
+            return Err(ConnectorError::Denied("the user is in none of the allowedGroups"));
         };
         Ok(ConnectorIdentity { groups, ..identity })
     }
@@ -201,7 +230,8 @@ fn allowed_domains(
     let domains = domains.iter().map(|text| AllowedDomain::parse(text));
     domains.collect::<Option<Vec<_>>>().ok_or_else(|| {
         invalid_setting(
-            "allowedEmailDomains must hold domains such as example.com or *.example.com",
+            "allowedEmailDomains must hold domains such as example.com or *.example.com; \
+             to admit all, set allowAnyAccount: true instead",
         )
     })
 }
@@ -216,11 +246,6 @@ pub(super) fn groups_filter(
     }
     let filter = Regex::new(&pattern).map(Some);
     filter.map_err(|_| invalid_setting("groupsFilter must be a regular expression"))
-}
-
-fn denied(identity: &ConnectorIdentity, reason: &'static str) -> ConnectorError {
-    tracing::warn!(email = identity.email, "sign-in rejected: {reason}");
-    ConnectorError::Denied(reason)
 }
 
 /// The `groupPrefix` of a connector's configuration, or empty.

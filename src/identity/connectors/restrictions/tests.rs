@@ -16,7 +16,7 @@ fn groups(config: &Value, groups: &[&str]) -> Result<Vec<String>, ConnectorError
 #[test]
 fn everything_is_allowed_without_restrictions() {
     let free = restricted(&json!({}));
-    assert!(free.allows_any_email() && free.allows_any_group() && !free.needs_groups());
+    assert!(free.allows_any_email() && !free.needs_groups());
     let who = mock_identity(&["a", "b"]);
     assert_eq!(free.apply(who.clone()), Ok(who.clone()));
     assert_eq!(free.remove_prefix(who.clone()), who);
@@ -79,5 +79,5 @@ fn saml_keeps_the_other_groups_of_an_allowed_user() {
     .unwrap();
     let apply = |groups| saml.apply(mock_identity(groups));
     assert_eq!(apply(&["a", "b"]).unwrap().groups, ["a", "b"]);
-    assert!(apply(&["a"]).is_err() && saml.allows_any_group());
+    assert!(apply(&["a"]).is_err());
 }

@@ -132,7 +132,7 @@ impl AttributeMapping {
         let email = email.ok_or_else(|| received.missing("an e-mail address (set emailAttr)"))?;
         let user_id = received.configured(&self.user_id)?.or(received.permanent_name_id);
         let user_id = user_id.or_else(|| received.first_of(USER_ID)).unwrap_or(email);
-        let username = match received.configured(&self.username)? {
+        let username = match received.configured(&self.username).ok().flatten() {
             Some(name) => name.to_owned(),
             None => received.display_name().unwrap_or_else(|| email.to_owned()),
         };

@@ -39,7 +39,7 @@ pub(super) async fn assert_refused(site: &Site, reason: &str) {
 }
 
 #[tokio::test]
-async fn an_unverified_address_reaches_no_cluster_and_does_not_harm_its_owner() {
+async fn an_unverified_address_signs_nobody_in_and_does_not_harm_its_owner() {
     let (site, provider) = start(1).await;
     set_user(&provider, "ann", "ann@example.com", true);
     let mut browser = Browser::default();
@@ -47,9 +47,12 @@ async fn an_unverified_address_reaches_no_cluster_and_does_not_harm_its_owner() 
 
     set_user(&provider, "eve", "ann@example.com", false);
     assert_refused(&site, "is not verified").await;
-    for _ in 0..=muster_state::limits::SESSIONS_PER_USER_MAX {
-        log_in_to_application(&site).await;
-    }
+    let url = site.url(&format!("/auth?{}", authorization_query("app", "openid email", &[])));
+    assert_eq!(site.browse(&mut Browser::default(), &url).await.status, 403);
+    crate::support::wait::until("the reason in the audit log", || {
+        let refused = site.admin.ok(&["audit", "list", "--outcome", "refused"]);
+        refused.contains("has not verified the e-mail address").then_some(())
+    });
     set_user(&provider, "eve", "eve@example.com", true);
     log_in_to_application(&site).await;
     site.admin.ok(&["user", "lock", "eve@example.com"]);
@@ -188,7 +191,11 @@ async fn a_session_does_not_repeat_an_address_that_has_changed() {
         set_user(&provider, "ann", "ann@example.com", true);
         site.log_in(&mut browser).await;
         set_user(&provider, "ann", email, is_verified);
-        log_in_to_application(&site).await;
+        if is_verified {
+            log_in_to_application(&site).await;
+        } else {
+            assert_refused(&site, "is not verified").await;
+        }
         assert_eq!(site.silent_code(&mut browser).await, "", "{email}");
     }
 }

@@ -52,7 +52,6 @@ impl Site {
             client_secret: CLIENT_SECRET.to_owned(),
             redirect_uri: callback(&pages),
             scopes: owned(&["openid", "email", "groups"]),
-            require_email_verified: true,
             localhost_issuer: true,
             ..OidcConfig::default()
         });

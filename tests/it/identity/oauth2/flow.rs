@@ -205,7 +205,7 @@ async fn application_gets_tokens_until_the_user_leaves_the_organization() {
 }
 
 #[test]
-fn connectors_that_admit_strangers_have_a_warning() {
+fn connectors_that_admit_strangers_have_a_fault() {
     let (orgs, domains) = (json!([{"name": "a"}]), json!({"allowedEmailDomains": "example.com"}));
     for (kind, setting, value, domains_suffice) in [
         ("github", "orgs", &orgs, true),
@@ -216,15 +216,15 @@ fn connectors_that_admit_strangers_have_a_warning() {
         ("google", "hostedDomains", &json!(["example.com"]), false),
         ("microsoft", "tenant", &json!("example.com"), false),
     ] {
-        let warnings = |mut config: Value| {
+        let faults = |mut config: Value| {
             config["clientID"] = json!("id");
-            Connector::new(kind, &config, &OPTIONS).unwrap().warnings().join("\n")
+            Connector::new(kind, &config, &OPTIONS).unwrap().faults().join("\n")
         };
-        assert!(warnings(json!({})).contains(&format!(": set {setting}")), "{kind}");
-        assert_eq!(warnings(json!({setting: value})), "", "{kind}");
-        assert_eq!(warnings(domains.clone()).is_empty(), domains_suffice, "{kind}");
+        assert!(faults(json!({})).contains(&format!(": set {setting}")), "{kind}");
+        assert_eq!(faults(json!({setting: value})), "", "{kind}");
+        assert_eq!(faults(domains.clone()).is_empty(), domains_suffice, "{kind}");
     }
-    assert!(others::gitlab().connector(&json!({"allowedGroups": "a"})).warnings().is_empty());
+    assert!(others::gitlab().connector(&json!({"allowedGroups": "a"})).faults().is_empty());
 }
 
 #[tokio::test]

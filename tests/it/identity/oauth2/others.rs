@@ -173,7 +173,7 @@ pub(super) fn openshift() -> Fixture {
 async fn openshift_requires_groups_without_filtering_them() {
     let it = openshift();
     let user = it.sign_in(&json!({"groups": ["ops"], "insecureCA": false})).await.unwrap();
-    assert_eq!((names(&user), user.email_verified), (["u-1", "ann", "ann", "ann"], false));
+    assert_eq!((names(&user), user.email_verified), (["u-1", "ann", "ann", "ann"], true));
     assert_eq!(user.groups, ["dev", "ops"]);
     it.assert_denied(&json!({"groups": ["other"]})).await;
     it.server.json(OPENSHIFT_USER, &json!({"metadata": {"name": "kube:admin"}, "groups": null}));
@@ -232,7 +232,10 @@ async fn generic_users_are_mapped_as_in_dex() {
     assert_eq!(it.groups(&json!({})).await, ["dev", "ops"]);
     assert_eq!(it.groups(&json!({"trustAccessTokenGroups": true})).await, ["dev", "ops", "admins"]);
 
-    let config = json!({"userIDKey": "number", "claimMapping": {"emailKey": "mail"}});
+    let mut config = json!({"userIDKey": "number", "claimMapping": {"emailKey": "mail"}});
+    it.server.json("/me", &json!({"number": 1, "mail": "a@example.com"}));
+    it.assert_denied(&config).await;
+    config["insecureSkipEmailVerified"] = true.into();
     for (id, expected) in [
         (999_999_u64, "999999"),
         (1_000_000, "1e+06"),
@@ -241,7 +244,7 @@ async fn generic_users_are_mapped_as_in_dex() {
     ] {
         it.server.json("/me", &json!({"number": id, "mail": "a@example.com"}));
         let user = it.sign_in(&config).await.unwrap();
-        assert_eq!((&*user.user_id, user.email_verified), (expected, false));
+        assert_eq!((&*user.user_id, user.email_verified), (expected, true));
     }
     assert_error(it.sign_in(&json!({})).await, "has no id: see userIDKey");
     it.server.json("/me", &json!({"id": 1, "email": Value::Null}));

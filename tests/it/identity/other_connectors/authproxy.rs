@@ -39,7 +39,11 @@ async fn the_headers_of_a_trusted_proxy_name_the_user() {
         "userHeader": "X-User", "emailHeader": "X-User", "groupHeader": "X-Roles",
         "groupHeaderSeparator": ";", "allowedEmailDomains": ["example.com"], "groupPrefix": "p:",
     });
-    for (id, config) in [("proxy", json!({"staticGroups": ["all"]})), ("custom", custom)] {
+    let usual = json!({
+        "emailHeader": "X-Remote-User-Email", "userNameHeader": "X-Remote-User-Name",
+        "groupHeader": "X-Remote-Group", "staticGroups": ["all"], "allowedEmailDomains": ["example.com"],
+    });
+    for (id, config) in [("proxy", usual), ("custom", custom)] {
         create_connector(&replicas.client(0), id, "authproxy", &config.to_string()).await;
     }
     let log_in = async |connector: &str, headers: &[(&str, &str)]| {
@@ -63,7 +67,9 @@ async fn the_headers_of_a_trusted_proxy_name_the_user() {
     found[2].as_array_mut().unwrap().sort_by_key(Value::to_string);
     assert_eq!(found, json!(["lee@example.com", "Änn", ["all", "b c", "d"]]));
     all.extend([("X-User", "bob@example.com"), ("X-Roles", "a,b; c")]);
-    assert_eq!(user("custom", &all).await, json!(["bob@example.com", "Änn", ["p:a,b", "p:c"]]));
+    // This connector does not name the header of the name, so the browser may have sent it.
+    let bob = json!(["bob@example.com", "bob@example.com", ["p:a,b", "p:c"]]);
+    assert_eq!(user("custom", &all).await, bob);
 
     let other = log_in("custom", &[("X-User", "eve@other.example")]).await;
     assert_eq!(other.query_parameter("error"), "access_denied");
@@ -80,7 +86,8 @@ async fn the_headers_of_a_trusted_proxy_name_the_user() {
 #[tokio::test]
 async fn a_direct_request_is_refused() {
     let replicas = start_provider_with_flags(1, &["--trusted-proxy=127.0.0.2/32"]).await;
-    create_connector(&replicas.client(0), "proxy", "authproxy", "{}").await;
+    create_connector(&replicas.client(0), "proxy", "authproxy", r#"{"emailHeader": "X-Mail"}"#)
+        .await;
     let headers = [ANN, ("X-Forwarded-For", "127.0.0.2")];
     let page = call_back(&replicas, "proxy", "/callback/proxy", &headers).await;
     assert_refused(&replicas, &page, "--trusted-proxy");
@@ -91,6 +98,6 @@ fn invalid_and_risky_header_settings_are_reported() {
     let open = |config: Value| open("authproxy", config, &json!({}));
     let error = open(json!({"groupHeader": "X Groups"})).unwrap_err();
     assert!(error.contains("groupHeader must be the name of an HTTP header"), "{error}");
-    assert!(open(json!({})).unwrap().warnings()[0].contains("X-Remote-User-Email"));
-    assert_eq!(open(json!({"emailHeader": "X-Mail"})).unwrap().warnings(), [""; 0]);
+    assert!(open(json!({})).unwrap().faults()[0].contains("set emailHeader"));
+    assert_eq!(open(json!({"emailHeader": "X-Mail"})).unwrap().faults(), [""; 0]);
 }

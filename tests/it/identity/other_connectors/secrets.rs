@@ -17,7 +17,7 @@ async fn failing_connectors_show_no_secrets() {
         "clientID": "muster", "clientSecret": SECRET, "baseURL": url, "issuer": url,
         "authorizationURL": url, "tokenURL": url, "userInfoURL": url,
         "keystoneHost": url, "domain": "default", "keystoneUsername": "muster",
-        "keystonePassword": SECRET,
+        "keystonePassword": SECRET, "allowAnyAccount": true, "groupPrefix": "",
     });
     let mut shown = Vec::new();
     for kind in ["keystone", "atlassian-crowd", "oidc", "oauth", "openshift"] {

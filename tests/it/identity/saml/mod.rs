@@ -67,8 +67,9 @@ async fn users_log_in_with_both_bindings_and_from_the_portal() {
     let (replicas, idp) = (start_provider(1).await, Idp::new());
     let server = WebhookServer::start(|_| Some(200));
     server.set_body(&idp.metadata(365));
-    create(&replicas, "corp", json!({"metadataURL": server.url})).await;
+    create(&replicas, "corp", json!({"metadataURL": server.url, "allowAnyAccount": true})).await;
     let config = json!({
+        "allowAnyAccount": true,
         "metadataURL": server.url, "ssoBinding": "post", "allowedGroups": ["admins"], "filterGroups": true,
         "groupPrefix": "p:", "portalApplicationURL": "https://app.example/",
     });

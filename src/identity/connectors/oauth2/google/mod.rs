@@ -21,6 +21,7 @@ use super::api::Api;
 use super::membership::keep_required;
 use super::tokens::{Rejection, TokenClient};
 use super::{Dialect, Endpoints, Service, custom_urls, flow, identity, is_true, text_or, urls};
+use crate::connectors::faults::MissingRestriction;
 
 struct Google {
     authorization: Url,
@@ -96,12 +97,6 @@ pub(in super::super) fn create(
     if !service.required_groups.is_empty() && service.directory.is_none() {
         return Err(invalid_setting("groups needs serviceAccount and domainToAdminEmail"));
     }
-    if service.hosted_domains.is_empty() {
-        config.warn(
-            "accounts that your organization does not manage can sign in, even with \
-             allowedEmailDomains: set hostedDomains",
-        );
-    }
     flow::connector(config, options, service)
 }
 
@@ -144,6 +139,11 @@ impl Service for Google {
     /// An administrator has blocked the application or the account.
     fn rejects_grant(&self, rejection: &Rejection) -> bool {
         matches!(rejection.code.as_str(), "admin_policy_enforced" | "access_denied")
+    }
+
+    fn missing_restriction(&self) -> Option<MissingRestriction> {
+        let is_open = self.hosted_domains.is_empty() && self.required_groups.is_empty();
+        is_open.then_some(MissingRestriction::Only("hostedDomains"))
     }
 
     fn has_groups(&self) -> bool {
