@@ -63,9 +63,11 @@ def enroll_cluster():
 
 
 def check_lock(pachd, email):
+    """The user has never signed in, so the command exits with 7, although the cluster revokes the token."""
     token = pachd.issue_token(f"user:{email}")
-    report = shell(f"muster user lock {email} --wait 3m")
-    assert re.search(r"(?m)^payroll +confirmed", report), report
+    result = attempt(f"muster user lock {email} --wait 3m")
+    assert result.returncode == 7 and "matches nobody" in result.stderr, result
+    assert re.search(r"(?m)^payroll +confirmed", result.stdout), result
     assert token not in pachd.subjects_by_token
 
 

@@ -71,7 +71,8 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
     release.upgrade(image=current, upgrade=SHORT_DELAYS["upgrade"] | {"deferFinalization": True})
     release.test()
     Members(release).register()
-    release.run(*release.command("user", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
+    locked = release.attempt(*release.command("user", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
+    assert locked.returncode == 7 and "the lock is stored" in locked.stderr, locked
     assert reported(release, "version") == {VERSION}
     assert reported(release, "feature_level") == {RELEASED_LEVEL}
 

@@ -97,8 +97,8 @@ const scenarios = {
     assert.equal(ended.code, 0, ended.stderr);
     const who = await group.whoami(login.who);
     assert.equal(who.username, 'user:alice@example.com');
-    const days = (new Date(who.expiration) - Date.now()) / 86_400_000;
-    assert.ok(days > 29.9 && days <= 30, who.expiration);
+    const hours = (new Date(who.expiration) - Date.now()) / 3_600_000;
+    assert.ok(hours > 11.9 && hours <= 12, who.expiration);
     assert.deepEqual((await group.run(['auth', 'get-groups'], login.who)).trim().split('\n').sort(), ['group:alice-friends', 'group:fleet']);
     await group.run(['auth', 'logout'], login.who);
     await assert.rejects(group.run(['auth', 'whoami'], login.who), /no authentication token/);
