@@ -31,6 +31,7 @@ pub mod audit;
 pub mod audit_sink;
 pub mod backup;
 pub mod context;
+mod deleted_connectors;
 pub mod directory;
 pub mod heartbeat;
 pub mod identity;

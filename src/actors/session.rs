@@ -1,9 +1,10 @@
 //! The session actor owns tokens, logins, locks of users, role bindings and groups.
 //!
 //! Messages: [`ActivateWithRootToken`], [`ReplaceRootToken`], [`CreateRobotToken`],
-//! [`RevokePrincipal`], [`DeleteExpired`], and the commands that configure auth, start and finish
+//! [`RevokePrincipal`], [`DeleteExpired`], [`ForgetUsersOf`], and the commands that configure auth, start and finish
 //! logins, issue, restore and revoke a token, lock a user, and change roles and groups.
-//! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
+//! Timers: on the leader, sweeps that delete expired logins, expired and revoked tokens, and the
+//! accounts of deleted connectors.
 //!
 //! A *sweep* deletes in *batches*, each of which is one log entry.
 //!
@@ -25,7 +26,7 @@ use muster_state::auth::AuthState;
 use muster_state::command::ReplicatedCommand;
 use muster_state::secret::{Digest, token_digest};
 
-use super::own_call;
+use super::{deleted_connectors, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 
@@ -35,6 +36,8 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(50);
 const FOREGROUND_SWEEP_PAUSE: Duration = Duration::from_millis(5);
 /// The interval for deleting revoked tokens.
 const REVOKED_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval for looking for the accounts of deleted connectors, which reads all accounts.
+const ACCOUNT_SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// Deleting this many tokens takes about a millisecond, in which no other log entry is applied.
 /// The commands call this count `max` or `at_once`.
 const TOKENS_PER_BATCH: u32 = 128;
@@ -71,7 +74,14 @@ pub struct RevokePrincipal(pub String);
 /// Deletes all expired tokens now.
 pub struct DeleteExpired;
 
+/// Ends the access of the users of the deleted connector with this ID. It checks no permission.
+pub struct ForgetUsersOf(pub String);
+
 accept_commands!(SessionActor, muster_state::owner::Session);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct SweepAccounts;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -99,6 +109,8 @@ impl ReplicaActor for SessionActor {
         let interval = interval.min(REVOKED_SWEEP_INTERVAL);
         let revoked = RunSweeps(&[Sweep::Revoked]);
         server.session.every(interval, On::Leader, revoked, server, context);
+
+        server.session.every(ACCOUNT_SWEEP_INTERVAL, On::Leader, SweepAccounts, server, context);
     }
 }
 
@@ -176,6 +188,26 @@ impl Handler<Request<DeleteExpired, TokensRemoved>> for SessionActor {
         // With its request ID, a repeated request would get the cached reply and delete nothing.
         let call = request.call.without_request_id();
         Box::pin(remove_all(self.server, call, command))
+    }
+}
+
+impl Handler<Request<ForgetUsersOf, ()>> for SessionActor {
+    type Result = Reply<()>;
+
+    fn handle(
+        &mut self,
+        request: Request<ForgetUsersOf, ()>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        Box::pin(deleted_connectors::forget_users(self.server, request.message.0))
+    }
+}
+
+impl Handler<SweepAccounts> for SessionActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: SweepAccounts, _: &mut Self::Context) -> Self::Result {
+        Box::pin(deleted_connectors::sweep(self.server).into_actor(self))
     }
 }
 

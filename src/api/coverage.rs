@@ -9,6 +9,7 @@ use muster_state::notifications::{Route, name_of};
 use muster_state::selector::dropped_terms;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_system::saturating_cast;
+use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::effects::clusters_text;
 use muster_views::similar::closest;
 
@@ -137,7 +138,7 @@ pub(crate) fn all_gaps(state: &State) -> impl Iterator<Item = String> {
 
 /// The gaps of everything that a change with these `effects` touches, and the restrictions that it drops.
 pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effect]) -> Vec<String> {
-    let loses_clusters = |kinds: &[EffectKind], name: &str| {
+    let has_effect = |kinds: &[EffectKind], name: &str| {
         effects.iter().any(|it| it.name == name && kinds.contains(&it.kind()))
     };
     let mut warnings = Vec::new();
@@ -148,7 +149,7 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         if old.is_none_or(|old| old.settings != new.settings) {
             changed_routes.extend(Route::of(new));
             warnings.extend(old.and_then(|old| dropped_by_receiver(old, new)));
-        } else if !loses_clusters(&[EffectKind::RoutingEnds], name_of(new)) {
+        } else if !has_effect(&[EffectKind::RoutingEnds], name_of(new)) {
             continue;
         }
         warnings.extend(receiver_gaps(after, new));
@@ -158,9 +159,14 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         let name = &new.definition.name;
         let old = before.management().policies().get(name);
         let ends = [EffectKind::RolesEnd, EffectKind::RolesMayEnd, EffectKind::RolesStay];
-        if old.is_none_or(|old| old.definition != new.definition) || loses_clusters(&ends, name) {
+        if old.is_none_or(|old| old.definition != new.definition) || has_effect(&ends, name) {
             warnings.extend(old.and_then(|old| dropped_by_policy(old, new)));
             warnings.extend(policy_gaps(after, new));
+        }
+        if old.is_none_or(|old| old.definition != new.definition)
+            || has_effect(&[EffectKind::RolesBegin], name)
+        {
+            warnings.extend(hidden_administrators(new));
         }
     }
 
@@ -173,6 +179,17 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         warnings.extend(tier_gap(after, is_left_out));
     }
     warnings
+}
+
+/// In a managed cluster, `robotUser` can create a token for the agent's robot.
+fn hidden_administrators(policy: &Policy) -> Option<String> {
+    let grants = |role: &str| policy.definition.roles.iter().any(|it| it == role);
+    (grants("robotUser") && !grants("clusterAdmin")).then(|| {
+        format!(
+            "the policy {} grants robotUser, which equals clusterAdmin in a managed cluster: it can create a token for {AGENT_ROBOT}",
+            policy.definition.name
+        )
+    })
 }
 
 fn dropped_by_receiver(old: &ReceiverRecord, new: &ReceiverRecord) -> Option<String> {

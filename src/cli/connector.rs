@@ -6,6 +6,7 @@ use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
+use crate::connector_deletion::Deletion;
 use crate::output::Failure;
 use crate::pachctl::idp::check::Check;
 use crate::pachctl::idp::{self, DocumentArgs, Idp};
@@ -26,11 +27,10 @@ pub(crate) enum Connector {
     Create(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
     Update(DocumentArgs),
-    /// Delete a connector.
-    Delete {
-        /// ID of the connector.
-        id: String,
-    },
+    /// Delete a connector, and end the access of its users who have no other account.
+    ///
+    /// To change its settings, use `update`, which signs nobody out.
+    Delete(Box<Deletion>),
     /// Check a connector against its identity provider or directory, without a login.
     Check(Check),
 }
@@ -44,10 +44,7 @@ pub(crate) async fn run(command: Connector, invocation: &Invocation) -> Result<(
         Connector::Check(check) => {
             return check.run(&Server::open(invocation, ContextKind::Enterprise).await?).await;
         }
-        Connector::Delete { id } => {
-            let deleted = idp::run(Idp::DeleteConnector { id }, invocation).await;
-            return deleted.map_err(|failure| failure.next_step("muster connector list"));
-        }
+        Connector::Delete(deletion) => return Box::pin(deletion.run(invocation)).await,
     };
     idp::run(command, invocation).await
 }

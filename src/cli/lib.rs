@@ -8,6 +8,7 @@ mod audit;
 pub mod client;
 pub mod cluster;
 mod connector;
+mod connector_deletion;
 pub mod console;
 mod data_key;
 mod directory;

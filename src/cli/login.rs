@@ -6,9 +6,11 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use muster_base::net::address::Address;
 use muster_base::net::muster_address::MusterAddress;
-use muster_pachyderm::auth_v2::{WhoAmIRequest, WhoAmIResponse};
+use muster_pachyderm::auth_v2::{RevokeAuthTokenRequest, WhoAmIRequest, WhoAmIResponse};
+use muster_replica::status::TOKEN_EXPIRED;
 use muster_state::auth::principal::ROOT;
-use tonic::Status;
+use muster_state::auth::user_name::UserName;
+use tonic::{Code, Status};
 
 use crate::arguments::confirm;
 use crate::client::config::context::Context;
@@ -20,7 +22,7 @@ use crate::client::remote::{CONNECT_TIMEOUT, Format, Remote, read_token, request
 use crate::client::target::{Target, context_target};
 use crate::environment::Environment;
 use crate::job::JobOptions;
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 use crate::pachctl::auth::login::{LoginMethod, NO_PROVIDER, authenticate};
 use crate::pachctl::auth::{store_token, tokens};
 use crate::pachctl::contexts::read_server_cas;
@@ -54,7 +56,10 @@ pub(crate) struct Login {
     method: LoginMethod,
 }
 
-/// Delete your token for Muster from this machine.
+/// Revoke your token for Muster, and delete it from this machine.
+///
+/// The token of root or of a robot is only deleted, because others may use it. The exit code is 7 if the
+/// token was deleted, but could not be revoked.
 #[derive(Debug, Args)]
 pub(crate) struct Logout {
     /// The context to sign out of. Default: that of the server which commands use now.
@@ -356,18 +361,50 @@ impl Logout {
             return Ok(());
         }
 
-        if !self.yes
-            && confirm::is_interactive()
-            && user_of(&named, invocation).await.as_deref() == Some(ROOT)
-        {
+        let owner = revoke_if_personal(&named, invocation).await;
+        let is_root = matches!(&owner, Ok(Some(name)) if name == ROOT);
+        if is_root && !self.yes && confirm::is_interactive() {
             let question = format!(
                 "The context {} has the root token. Continue only if you have another copy.",
                 named.name
             );
             confirm::require_yes(&question, "--yes")?;
         }
-        store_token(invocation, &named.name, "")
+        store_token(invocation, &named.name, "")?;
+
+        owner.map(drop).map_err(|failure| {
+            Failure::new("the token is deleted from this machine, but may still be valid")
+                .cause(failure.text())
+                .hint("sign in again, and run muster user session revoke --user YOUR-ADDRESS")
+                .exit(Exit::Degraded)
+        })
     }
+}
+
+/// Whether the server says that the token is unknown, revoked or expired.
+fn is_worthless(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated
+        || status.message().contains(TOKEN_EXPIRED)
+        || is_auth_inactive(status)
+}
+
+/// Returns the owner of the context's token, or none if the token was not valid.
+async fn revoke_if_personal(
+    named: &NamedContext,
+    invocation: &Invocation,
+) -> Result<Option<String>, Failure> {
+    let server = connect(named, invocation).await?;
+    let failed = |status: Status| request_failure(&server, "cannot revoke the token at", &status);
+    let owner = match who_am_i(&server).await {
+        Ok(who) => who.username,
+        Err(status) if is_worthless(&status) => return Ok(None),
+        Err(status) => return Err(failed(status)),
+    };
+    if UserName::is_user(&owner) {
+        let request = RevokeAuthTokenRequest { token: named.context.session_token.clone() };
+        server.call(server.auth().revoke_auth_token(request)).await.map_err(failed)?;
+    }
+    Ok(Some(owner))
 }
 
 async fn connect(named: &NamedContext, invocation: &Invocation) -> Result<Server, Failure> {
@@ -383,11 +420,6 @@ async fn connect(named: &NamedContext, invocation: &Invocation) -> Result<Server
     let mut server = dialed.map_err(|error| dial::failure(&error, None))?;
     server.use_context(named.clone())?;
     Ok(server)
-}
-
-async fn user_of(named: &NamedContext, invocation: &Invocation) -> Option<String> {
-    let server = connect(named, invocation).await.ok()?;
-    Some(who_am_i(&server).await.ok()?.username)
 }
 
 impl Whoami {

@@ -379,7 +379,7 @@ settings! {
         "DURATION",
         "720h",
         "Time for which a user stays logged in. If it is not set, SESSION_DURATION_MINUTES is \
-         used.",
+         used. Without either, it is 12h for users whom Muster follows neither through LDAP nor through SCIM.",
     ),
     NO_CONSOLE = switch("no-console", "Whether to disable the web console at /console of login-listen."),
     CONSOLE_URL = single(

@@ -74,6 +74,8 @@ pub struct Config {
     pub localhost_issuer: Option<String>,
     pub login_lifetime: Duration,
     pub session_lifetime: Duration,
+    /// For users of whose departure no directory tells this server.
+    pub unfollowed_session_lifetime: Duration,
     pub console: bool,
     /// The origin at which browsers reach the login port, such as `https://muster.example`.
     pub console_url: Option<String>,

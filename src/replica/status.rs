@@ -30,7 +30,7 @@ const TOKEN_ABSENT: &str = "no authentication token (try logging in)";
 const TOKEN_UNKNOWN: &str =
     "provided auth token is corrupted or has expired (try logging in again)";
 /// [M] The token has expired.
-const TOKEN_EXPIRED: &str = "token expiration is in the past";
+pub const TOKEN_EXPIRED: &str = "token expiration is in the past";
 /// [M] A permission is missing.
 const NOT_AUTHORIZED: &str = "not authorized to perform this operation";
 /// [M] A project or repo without a binding.

@@ -199,6 +199,14 @@ pub enum Feature {
     RecordedRelapses,
     /// The report of an agent has the address at which users reach its cluster.
     ReportedUserAddresses,
+
+    // Level 12
+    /// A user of a deleted connector who has another account is not signed out.
+    RemainingAccounts,
+    /// A token that is not from a login has its creator.
+    TokenCreators,
+    /// A managed cluster has the times at which it has confirmed locks.
+    LockConfirmations,
 }
 
 impl Feature {
@@ -274,6 +282,7 @@ impl Feature {
             | Self::ConfirmedConditions
             | Self::RecordedRelapses
             | Self::ReportedUserAddresses => 11,
+            Self::RemainingAccounts | Self::TokenCreators | Self::LockConfirmations => 12,
         }
     }
 }

@@ -552,6 +552,10 @@ pub const SIGN_OUTS_PER_COMMAND_MAX: usize = 200;
 /// Sign-outs that are remembered for one cluster. No access report has room for more users.
 pub const SIGN_OUTS_MAX: usize = 100_000;
 
+/// The times of confirmations that are kept for one cluster, with about 30 bytes each. An older lock stays
+/// confirmed, but without a time.
+pub const LOCK_CONFIRMATIONS_MAX: usize = 500;
+
 /// Accounts whose address one command changes.
 pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
 

@@ -88,6 +88,8 @@ pub const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClust
 
 /// For reading who has access: roles in clusters, users and directories.
 const ACCESS_READ: AccessRule = RefreshAccess::ACCESS;
+/// For the sessions and tokens of other people. Everybody may list and end their own sessions.
+pub const OTHERS_SESSIONS: AccessRule = EndSessions::ACCESS;
 /// For reading the state of replicas.
 const OPERATOR_READ: AccessRule = View(P::ClusterDebugDump);
 /// For changing the group; only administrators have this permission.
@@ -248,6 +250,8 @@ rpcs! {
     MANAGEMENT_LIST_ENROLLMENT_TOKENS = rpc("/muster.v1.Management/ListEnrollmentTokens", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_LIST_LOCKS = rpc("/muster.v1.Management/ListLocks", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_LIST_POLICIES = rpc("/muster.v1.Management/ListPolicies", FLEET_READ, Denials, USUAL, General);
+    MANAGEMENT_LIST_REMAINING_ACCESS = rpc("/muster.v1.Management/ListRemainingAccess", ACCESS_READ, Denials, USUAL, General);
+    MANAGEMENT_LIST_TOKENS = rpc("/muster.v1.Management/ListTokens", OTHERS_SESSIONS, Denials, USUAL, General);
     MANAGEMENT_LIST_USERS = rpc("/muster.v1.Management/ListUsers", ACCESS_READ, Denials, USUAL, General);
     MANAGEMENT_LOCK_USER = rpc("/muster.v1.Management/LockUser", LockUser::ACCESS, Always("lock", "{}"), USUAL, General);
     MANAGEMENT_PLAN = rpc("/muster.v1.Management/Plan", SetClusterAttributes::ACCESS, Denials, POLICIES, General);
@@ -255,6 +259,7 @@ rpcs! {
     MANAGEMENT_RELEASE_FROM_LOCK = rpc("/muster.v1.Management/ReleaseFromLock", LockUser::ACCESS, Always("release", "the locked address {}"), USUAL, General);
     MANAGEMENT_REMOVE_POLICY = rpc("/muster.v1.Management/RemovePolicy", RemoveAccessPolicy::ACCESS, Always("delete", "the policy {}"), USUAL, General);
     MANAGEMENT_REVOKE_ENROLLMENT_TOKEN = rpc("/muster.v1.Management/RevokeEnrollmentToken", RevokeEnrollmentToken::ACCESS, Always("revoke", "the enrollment token {}"), USUAL, General);
+    MANAGEMENT_REVOKE_TOKEN_BY_ID = rpc("/muster.v1.Management/RevokeTokenById", OTHERS_SESSIONS, Always("revoke", "a token of {}"), USUAL, General);
     MANAGEMENT_ROTATE_SECRETS = rpc("/muster.v1.Management/RotateSecrets", RequestRotation::ACCESS, Always("request", "new secrets for {}"), USUAL, General);
     MANAGEMENT_SET_POLICY = rpc("/muster.v1.Management/SetPolicy", SetAccessPolicy::ACCESS, Always("save", "the policy {}"), USUAL, General);
     MANAGEMENT_UNLOCK_USER = rpc("/muster.v1.Management/UnlockUser", UnlockUser::ACCESS, Always("unlock", "{}"), USUAL, General);
@@ -278,12 +283,13 @@ rpcs! {
     NOTIFICATION_TEST = rpc("/muster.v1.Notification/Test", OPERATOR_CHANGE, Always("request", "a test of the receiver {}"), USUAL, General);
     PROVIDER_CHECK_CONNECTOR = rpc("/muster.v1.Provider/CheckConnector", CreateConnector::ACCESS, Always("request", "a test of the connector {}"), USUAL, General);
     PROVIDER_CONFIGURE_CLIENT = rpc("/muster.v1.Provider/ConfigureClient", UpdateClient::ACCESS, Always("change", "the OIDC client {}"), USUAL, General);
+    PROVIDER_COUNT_CONNECTOR_USERS = rpc("/muster.v1.Provider/CountConnectorUsers", DeleteConnector::ACCESS, Denials, USUAL, General);
     PROVIDER_CREATE_CLIENT = rpc("/muster.v1.Provider/CreateClient", CreateClient::ACCESS, Always("create", "the OIDC client {}"), USUAL, General);
     PROVIDER_GET_CLIENT_SETTINGS = rpc("/muster.v1.Provider/GetClientSettings", Permission(P::ClusterIdentityGetOidcClient), Denials, USUAL, General);
     PROVIDER_LIST_CONNECTOR_STATES = rpc("/muster.v1.Provider/ListConnectorStates", Permission(P::ClusterIdentityListIdps), Denials, USUAL, General);
-    PROVIDER_LIST_SESSIONS = rpc("/muster.v1.Provider/ListSessions", EndSessions::ACCESS, Denials, USUAL, General);
+    PROVIDER_LIST_SESSIONS = rpc("/muster.v1.Provider/ListSessions", Token, Denials, USUAL, General);
     PROVIDER_RESET_TOTP = rpc("/muster.v1.Provider/ResetTotp", ResetTotp::ACCESS, Always("reset", "the {}"), USUAL, General);
-    PROVIDER_REVOKE_SESSIONS = rpc("/muster.v1.Provider/RevokeSessions", EndSessions::ACCESS, Always("end", "the {}"), USUAL, General);
+    PROVIDER_REVOKE_SESSIONS = rpc("/muster.v1.Provider/RevokeSessions", Token, Always("end", "the {}"), USUAL, General);
     PROVIDER_ROTATE_CLIENT_SECRET = rpc("/muster.v1.Provider/RotateClientSecret", UpdateClient::ACCESS, Always("replace", "the secret of the OIDC client {}"), USUAL, General);
     PROVIDER_ROTATE_SIGNING_KEY = rpc("/muster.v1.Provider/RotateSigningKey", Permission(P::ClusterIdentitySetConfig), Always("rotate", "the signing key"), USUAL, General);
     PROVIDER_UNLOCK_PASSWORD = rpc("/muster.v1.Provider/UnlockPassword", UnlockPassword::ACCESS, Always("clear", "the {}"), USUAL, General);

@@ -15,6 +15,7 @@ pub enum ReviewFinding {
     AdminOutsidePolicy,
     AllUsers,
     TokenWithoutExpiry,
+    SecondAgentToken,
 }
 
 impl ReviewFinding {
@@ -24,6 +25,7 @@ impl ReviewFinding {
             ReviewFinding::AdminOutsidePolicy => "admin-outside-policy",
             ReviewFinding::AllUsers => "all-users",
             ReviewFinding::TokenWithoutExpiry => "token-without-expiry",
+            ReviewFinding::SecondAgentToken => "second-agent-token",
         };
         row.findings.push(name.to_owned());
     }
@@ -36,6 +38,7 @@ pub fn finding_text(name: &str) -> &str {
         "admin-outside-policy" => "administrator without a policy",
         "all-users" => "applies to all users",
         "token-without-expiry" => "has a token that never expires",
+        "second-agent-token" => "has a token besides that of the agent",
         unknown => unknown,
     }
 }

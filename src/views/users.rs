@@ -9,6 +9,12 @@ use crate::shell::quote;
 pub const AFTER_TOTP_RESET: &str = "Whoever next signs in with this user's password enrolls a new \
     device. Tokens that clusters have issued stay valid; to revoke them too, lock the user.";
 
+/// What Muster cannot attribute to a person, and so cannot list with the rest of their access.
+pub const NOT_LISTED: &str = "Clusters do not record who has created a robot token or a pipeline. Check those with \
+    muster access list.";
+pub const LIST_INCOMPLETE: &str = "This list is incomplete: muster access list --all --refresh names the clusters \
+    without a current report.";
+
 /// Adds the prefix `user:` to a bare e-mail address.
 pub fn principal_of(text: &str) -> String {
     if text.contains('@') && !text.contains(':') {

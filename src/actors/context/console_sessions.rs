@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
-use muster_log::{ConsoleSession, EndConsoleSession, StartConsoleSession};
+use muster_log::{ConsoleSession, EndConsoleSession, EndSessions, StartConsoleSession};
 use muster_replica::{Call, CallError};
 use muster_state::secret::token_digest;
 use muster_state::{State, limits};
@@ -114,7 +114,8 @@ impl ConsoleSessions {
         Some(OpenSession { token, record })
     }
 
-    /// Ends a local or a stored session. `call` must have an internal caller.
+    /// Ends a local or a stored session, and the browser session of its login, with which the next person at
+    /// that browser could sign in. `call` must have an internal caller.
     pub async fn end(&self, call: Call, session: &OpenSession) -> Result<(), CallError> {
         let id = &session.record.id;
         if self.0.local_sessions.0.lock().remove(id).is_some() {
@@ -125,7 +126,17 @@ impl ConsoleSessions {
             let command = EndConsoleSession { id: id.clone() };
             self.0.identity.send(Call { deadline, ..call.clone() }, command)
         };
-        self.0.replica.retry(call.deadline, send).await
+        self.0.replica.retry(call.deadline, send).await?;
+
+        let browser = &session.record.browser_session_id;
+        if browser.is_empty() {
+            return Ok(());
+        }
+        let send = |deadline| {
+            let command = EndSessions { ids: vec![browser.clone()], user: String::new() };
+            self.0.identity.send(Call { deadline, ..call.clone() }, command)
+        };
+        self.0.replica.retry(call.deadline, send).await.map(drop)
     }
 }
 

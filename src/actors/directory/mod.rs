@@ -61,7 +61,7 @@ enum Schedule {
     Waiting { until: Instant, progress: GroupProgress },
 }
 
-/// A connector with `followDirectory` or `scimToken`.
+/// A connector whose directory is polled, or sends its changes through SCIM.
 #[derive(Clone)]
 pub struct FollowedConnector {
     pub record: log::Connector,

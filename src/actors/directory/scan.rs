@@ -80,7 +80,7 @@ impl Answers {
     }
 }
 
-/// Whom `followDirectory` would remove.
+/// Whom following the directory would remove.
 #[derive(Default)]
 pub struct Preview {
     pub findings: Vec<Finding>,
@@ -216,6 +216,9 @@ impl<'a> DirectoryScan<'a> {
         let stored = self.stored_finding(account);
         let mut finding = Finding { user_id: stored.user_id.clone(), ..Finding::default() };
         match status {
+            AccountStatus::Absent(absence) if self.is_admitted_elsewhere(account, absence) => {
+                finding.lost_groups.clone_from(&account.groups);
+            }
             AccountStatus::Absent(absence) => finding.set_absence(absence),
             AccountStatus::Present { groups: Some(groups), .. } => {
                 finding.lost_groups.clone_from(&account.groups);
@@ -231,6 +234,14 @@ impl<'a> DirectoryScan<'a> {
             AccountStatus::Unknown(error) => return Err(error),
         }
         Ok(Some(finding))
+    }
+
+    /// A lock covers all accounts of a person. So unless an administrator has asked for it, a user who is still in
+    /// the directory, and only fails the restrictions of this connector, keeps the account at another one.
+    fn is_admitted_elsewhere(&self, account: &Account, absence: Absence) -> bool {
+        matches!(absence, Absence::NoAllowedDomain | Absence::NoAllowedGroup)
+            && self.connector.directory().is_polled_by_default
+            && self.state.people().has_other_account(account)
     }
 
     /// The finding that the state has for an account, whether its removal is pending or done.

@@ -40,6 +40,8 @@ methods! {
         IdentityService::rotate_client_secret;
     unlock_password(v1::UnlockPasswordRequest) -> v1::UnlockPasswordResponse:
         IdentityService::unlock_password;
+    count_connector_users(v1::CountConnectorUsersRequest) -> v1::CountConnectorUsersResponse:
+        IdentityService::count_connector_users;
     list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse:
         IdentityService::list_sessions;
     revoke_sessions(v1::RevokeSessionsRequest) -> v1::RevokeSessionsResponse:

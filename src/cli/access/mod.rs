@@ -2,6 +2,7 @@
 
 mod own;
 pub(crate) mod review;
+mod tokens;
 
 use std::time::Duration;
 
@@ -45,11 +46,16 @@ pub(crate) enum Access {
     ///
     /// Without a name, print your own clusters, your roles there, and how to connect. That needs no role.
     Describe(Box<Query>),
+    #[command(subcommand)]
+    Token(Box<tokens::Token>),
 }
 
 pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), Failure> {
-    let is_describe = matches!(command, Access::Describe(_));
-    let (Access::List(query) | Access::Describe(query)) = command;
+    let (query, is_describe) = match command {
+        Access::List(query) => (query, false),
+        Access::Describe(query) => (query, true),
+        Access::Token(command) => return Box::pin(command.run(invocation)).await,
+    };
     let server = query.connection.connect(invocation).await?;
     match query.own_access(&server, is_describe).await? {
         Some(access) if query.output == ReviewFormat::Json => {

@@ -44,7 +44,7 @@ pub(crate) enum ReviewFormat {
 ///
 /// Returns the first page as it was at that moment. In a later response, a cluster would be pending
 /// again while its agent replaces the report, as it does right after a policy has changed.
-pub(super) async fn refresh(
+pub(crate) async fn refresh(
     server: &Server,
     request: &ListAccessRequest,
     wait: Duration,
@@ -67,7 +67,7 @@ pub(super) async fn refresh(
     poll.until(server, fetch, is_done).await
 }
 
-pub(super) async fn fetch_page(
+pub(crate) async fn fetch_page(
     server: &Server,
     request: &ListAccessRequest,
 ) -> Result<ListAccessResponse, Failure> {
@@ -328,7 +328,7 @@ impl ReportedRoles {
         text
     }
 
-    /// Tells on standard error which roles stay, such as those that `a locked user keeps`.
+    /// Tells on standard error which roles stay, such as those that `the address has now`.
     pub(crate) fn warn(&self, whose: &str) {
         let all = match &self.0 {
             Ok(all) => all,

@@ -17,7 +17,6 @@ use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::Failure;
 use crate::pachctl::idp::clients::FIELDS_KEY;
-use crate::user::forget::warn_of_remaining_tokens;
 
 /// Hides the round trips to a distant server, and stays far below its concurrency limits.
 pub(super) const PARALLEL_REQUESTS: usize = 16;
@@ -128,11 +127,7 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
         Request::SetRoles(request) => call!(auth.modify_role_binding(request)),
         Request::CreateConnector(request) => call!(identity.create_idp_connector(request)),
         Request::UpdateConnector(request) => call!(identity.update_idp_connector(request)),
-        Request::DeleteConnector(request) => {
-            call!(identity.delete_idp_connector(request.clone()))?;
-            Box::pin(warn_of_remaining_tokens(server, &request.id)).await;
-            Ok(())
-        }
+        Request::DeleteConnector(request) => call!(identity.delete_idp_connector(request)),
         Request::CreateClient(request) => call!(provider.create_client(request)),
         Request::ConfigureClient(request) => call!(provider.configure_client(request)),
         Request::UpdateClient(client) => {

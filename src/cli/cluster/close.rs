@@ -21,6 +21,7 @@ use muster_views::review::MUSTER;
 
 use super::default_roles::{DEFAULT_ROLES, DefaultRole};
 use super::no_match;
+use crate::access::review;
 use crate::arguments::confirm::require_yes;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
@@ -69,7 +70,7 @@ impl Close {
                 .into_iter()
                 .fold(Failure::new("nothing was closed"), Failure::cause));
         }
-        let Report { rows, mut gaps } = self.report(&server).await?;
+        let Report { rows, mut gaps } = self.report(&server, invocation).await?;
         gaps.extend(open_by_policy(&rows));
 
         let mut policies = Vec::new();
@@ -101,17 +102,16 @@ impl Close {
         Err(failure.hint("repair that, and repeat this command"))
     }
 
-    async fn report(&self, server: &Server) -> Result<Report, Failure> {
+    async fn report(&self, server: &Server, invocation: &Invocation) -> Result<Report, Failure> {
         let mut request = ListAccessRequest {
             filter: Some(ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() }),
             principals: vec![ALL_CLUSTER_USERS.to_owned()],
             ..ListAccessRequest::default()
         };
         let mut report = Report::default();
+        // The last report can be an hour old, and somebody may have opened a cluster since.
+        let mut page = review::refresh(server, &request, self.wait, invocation).await?;
         loop {
-            let page = server.call(server.management().list_access(request.clone())).await;
-            let page =
-                page.map_err(|it| request_failure(server, "cannot read the roles at", &it))?;
             if request.page_token.is_empty() {
                 report
                     .gaps
@@ -123,6 +123,7 @@ impl Close {
                 return Ok(report);
             }
             request.page_token = page.next_page_token;
+            page = review::fetch_page(server, &request).await?;
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) fn list(found: &ListDirectoriesResponse) -> String {
         .column("ACCOUNTS", |it| it.accounts)
         .column("HELD", |it| total(it.held.as_ref()))
         .column("LAST CONTACT", |it| ago(last_contact(it).as_ref(), found.time.as_ref()))
-        .text_or("no connector has followDirectory or scimToken")
+        .text_or("no connector follows an LDAP directory or has a scimToken")
 }
 
 pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> String {

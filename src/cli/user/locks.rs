@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
-    ListLocksRequest, ListUsersRequest, LockState, LockStatus, LockUserRequest, UnlockUserRequest,
-    UserLock,
+    ClusterLock, DescribeLockRequest, DescribeLockResponse, DescribeUserRequest,
+    DescribeUserResponse, ListLocksRequest, ListUsersRequest, LockState, LockStatus,
+    LockUserRequest, UnlockUserRequest, UserLock,
 };
 use muster_text::go_duration;
 use muster_views::enrollment::ended_tokens_text;
@@ -17,7 +17,6 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tonic::Code;
 
-use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::arguments::user::UserArgument;
 use crate::client::connect::{Invocation, Server};
@@ -29,6 +28,7 @@ use crate::format::relative_time::{ago, whole_seconds};
 use crate::format::table::{Table, or_dash, properties};
 use crate::output::{self, Exit, Failure};
 use crate::user::all_accounts;
+use crate::user::checklist::{Checklist, ChecklistJson};
 
 /// Clusters of each state in the table.
 const SHOWN_MAX: usize = 20;
@@ -42,8 +42,10 @@ pub(crate) enum LockCommand {
     /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
     ///
     /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
-    /// not. A cluster counts as confirmed once its agent has applied the lock, but not while a
-    /// condition that locks depend on, such as `auth`, is failing there.
+    /// not, or if it matches nobody.
+    ///
+    /// A cluster stays confirmed once its agent has applied the lock, unless it reports that its auth is off,
+    /// or that it has another deployment or identity provider.
     Lock {
         #[command(flatten)]
         user: UserArgs,
@@ -60,7 +62,10 @@ pub(crate) enum LockCommand {
     ///
     /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
     Unlock(UserArgs),
-    /// Print a lock and which clusters have confirmed it, with the exit codes of `lock`.
+    /// Print a lock, when each cluster has confirmed it, and what remains to do, with the exit codes of `lock`.
+    ///
+    /// The tokens of robots that the user has created, and the user's own roles, are listed with the commands that
+    /// end them.
     DescribeLock(UserArgs),
     /// List the locked users.
     ListLocks {
@@ -103,7 +108,8 @@ impl LockCommand {
             LockCommand::DescribeLock(user) => {
                 let server = user.remote.connect(invocation).await?;
                 let failure = "cannot get the lock from";
-                user.report(&user.wait(server, failure, Duration::ZERO, invocation).await?)
+                let found = user.wait(&server, failure, Duration::ZERO, invocation).await?;
+                user.report(&server, &found, invocation).await
             }
             LockCommand::ListLocks { all, enterprise: _, remote } => {
                 list(all, &remote, invocation).await
@@ -156,7 +162,7 @@ impl UserArgs {
         let response = server.call(server.management().lock_user(request)).await;
         let done = response.map_err(|it| fleet_failure(&server, "cannot lock the user at", &it))?;
 
-        let UserLock { user, mut other_names, .. } = done.lock.unwrap_or_default();
+        let UserLock { user, .. } = done.lock.unwrap_or_default();
         output::write_stderr_line(&format!(
             "{user} is locked; revoked at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
@@ -191,11 +197,8 @@ impl UserArgs {
             }
         }
 
-        other_names.push(user.clone());
-        ReportedRoles::of(&server, other_names).await.warn("the user keeps");
-
         self.user.set(user);
-        self.follow_change(server, invocation).await
+        self.follow_change(&server, invocation).await
     }
 
     async fn unlock(mut self, invocation: &Invocation) -> Result<(), Failure> {
@@ -208,22 +211,23 @@ impl UserArgs {
             if !done.lock.is_empty() {
                 self.user.set(done.lock);
             }
-            return self.follow_change(server, invocation).await;
+            return self.follow_change(&server, invocation).await;
         }
         self.remote
             .output
             .print(|| format!("{} is not locked\n", self.user.get()), DescriptionJson::default)
     }
 
-    async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
+    async fn follow_change(&self, server: &Server, invocation: &Invocation) -> Result<(), Failure> {
         let failure = "the change is stored, but the confirmations cannot be read from";
         let found = self.wait(server, failure, UNREACHABLE_WAIT, invocation).await;
-        self.report(&found.map_err(|failure| failure.exit(Exit::Degraded))?)
+        self.report(server, &found.map_err(|failure| failure.exit(Exit::Degraded))?, invocation)
+            .await
     }
 
     async fn wait(
         &self,
-        server: Server,
+        server: &Server,
         failure: &str,
         unreachable_wait: Duration,
         invocation: &Invocation,
@@ -237,13 +241,33 @@ impl UserArgs {
         let is_done = |it: &LockStatus| {
             it.pending == 0 && (it.unreachable == 0 || started.elapsed() >= unreachable_wait)
         };
-        poll.until(&server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
+        poll.until(server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
     }
 
     /// Prints the lock, and fails unless all clusters have confirmed it.
-    fn report(&self, found: &DescribeLockResponse) -> Result<(), Failure> {
-        self.remote.output.print(|| description(found), || description_json(found))?;
-        self.require_confirmed(found.status.clone().unwrap_or_default())
+    async fn report(
+        &self,
+        server: &Server,
+        found: &DescribeLockResponse,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let status = found.status.clone().unwrap_or_default();
+        let checklist = match status.lock.as_ref().filter(|lock| lock.unlocked_at.is_none()) {
+            Some(lock) => Some(Checklist::fetch(server, &lock.user, self.wait, invocation).await),
+            None => None,
+        };
+        let checklist = checklist.as_ref();
+        self.remote.output.print(
+            || description(found) + checklist.map(Checklist::text).unwrap_or_default().as_str(),
+            || description_json(found, checklist),
+        )?;
+        if found.ends_no_access {
+            return Err(Failure::new("the lock is stored, but matches nobody who has signed in")
+                .cause("if the name is mistyped, the person still has access")
+                .hint("muster user list")
+                .exit(Exit::Degraded));
+        }
+        self.require_confirmed(status)
     }
 
     fn require_confirmed(&self, status: LockStatus) -> Result<(), Failure> {
@@ -359,17 +383,17 @@ fn description(found: &DescribeLockResponse) -> String {
 
     let rows = cluster_rows(found, &status);
     let table = Table::of(&rows)
-        .column("CLUSTER", |(id, ..)| id)
-        .column("STATE", |(_, state, _)| state_name(*state))
-        .column("REASON", |(.., reason)| reason);
+        .column("CLUSTER", |it| &it.id)
+        .column("STATE", |it| state_name(it.state()))
+        .optional("CONFIRMED AT", |it| {
+            it.confirmed_at.as_ref().map(|time| whole_seconds(Some(time)))
+        })
+        .column("REASON", |it| &it.reason);
     properties(&lines) + &table.section("")
 }
 
 /// The first clusters of each state, each group followed by the number of the omitted ones.
-fn cluster_rows<'a>(
-    found: &'a DescribeLockResponse,
-    status: &LockStatus,
-) -> Vec<(String, LockState, &'a str)> {
+fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<ClusterLock> {
     let mut rows = Vec::new();
     for (state, total) in [
         (LockState::Pending, status.pending),
@@ -379,11 +403,15 @@ fn cluster_rows<'a>(
     ] {
         let mut more = total;
         for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {
-            rows.push((cluster.id.clone(), state, cluster.reason.as_str()));
+            rows.push(cluster.clone());
             more = more.saturating_sub(1);
         }
         if more > 0 {
-            rows.push((format!("and {more} more"), state, ""));
+            rows.push(ClusterLock {
+                id: format!("and {more} more"),
+                state: state.into(),
+                ..ClusterLock::default()
+            });
         }
     }
     rows
@@ -452,6 +480,7 @@ struct ClusterJson<'a> {
     id: &'a str,
     state: &'static str,
     reason: &'a str,
+    confirmed_at: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -459,15 +488,24 @@ struct DescriptionJson<'a> {
     #[serde(flatten)]
     status: StatusJson<'a>,
     clusters: Vec<ClusterJson<'a>>,
+    remaining: Option<ChecklistJson<'a>>,
 }
 
-fn description_json(found: &DescribeLockResponse) -> DescriptionJson<'_> {
+fn description_json<'a>(
+    found: &'a DescribeLockResponse,
+    checklist: Option<&'a Checklist>,
+) -> DescriptionJson<'a> {
     let status = found.status.as_ref().map(status_json).unwrap_or_default();
     let clusters = found.clusters.iter();
     let clusters = clusters.map(|it| ClusterJson {
         id: &it.id,
         state: state_name(it.state()),
         reason: &it.reason,
+        confirmed_at: time_json(it.confirmed_at.as_ref()),
     });
-    DescriptionJson { status, clusters: clusters.collect() }
+    DescriptionJson {
+        status,
+        clusters: clusters.collect(),
+        remaining: checklist.and_then(Checklist::json),
+    }
 }

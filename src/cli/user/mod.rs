@@ -1,7 +1,7 @@
 //! `muster user …`: the people who have logged in at the built-in provider.
 
+mod checklist;
 pub(crate) mod description;
-pub(crate) mod forget;
 mod format;
 pub(crate) mod locks;
 mod reset_totp;
@@ -40,8 +40,6 @@ pub(crate) enum User {
     /// Allow a new user to reuse a locked e-mail address or account. The previous owner stays
     /// locked.
     Release(Release),
-    /// Revoke the tokens of a deleted connector's users, and delete their accounts.
-    Forget(forget::Forget),
     /// Let a user who has lost their device enroll again for one-time codes, and end their sessions.
     ResetTotp(reset_totp::ResetTotp),
     #[command(flatten)]
@@ -85,7 +83,6 @@ pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Fa
         User::List(command) => command.run(invocation).await,
         User::Describe(command) => command.run(invocation).await,
         User::Release(command) => command.run(invocation).await,
-        User::Forget(command) => Box::pin(command.run(invocation)).await,
         User::ResetTotp(command) => command.run(invocation).await,
         User::Locks(command) => Box::pin(command.run(invocation)).await,
         User::Session(command) => command.run(invocation).await,

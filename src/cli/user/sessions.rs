@@ -11,7 +11,7 @@ use crate::client::connect::Invocation;
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::{ago, in_future, whole_seconds};
 use crate::format::table::Table;
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 
 /// Clients that a row of the table names.
 const CLIENTS_SHOWN: usize = 3;
@@ -19,12 +19,14 @@ const CLIENTS_SHOWN: usize = 3;
 /// List and revoke single sign-on browser sessions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Session {
-    /// List the sessions, by user.
+    /// List the sessions, by user. Without the role `clusterAdmin`, list your own.
     List(List),
     /// Revoke sessions and their refresh tokens, and notify their applications.
     ///
+    /// You need no role to revoke your own sessions.
+    ///
     /// Tokens that clusters have issued to the user stay valid: `muster user lock` revokes them,
-    /// too. Exits with 1 if none of the IDs matches.
+    /// too. Exits with 1 if none of the IDs matches, and with 7 if `--user` has neither a session nor a token.
     Revoke(Revoke),
 }
 
@@ -157,6 +159,7 @@ impl Revoke {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let is_for_user = self.user.is_some();
+        let named = self.ids.len();
         let request = RevokeSessionsRequest { ids: self.ids, user: self.user.unwrap_or_default() };
         let response = server.call(server.provider().revoke_sessions(request)).await;
         let response = response
@@ -167,19 +170,31 @@ impl Revoke {
                 Failure::new("no session matches").hint("muster user session list shows the IDs")
             );
         }
+        if usize::try_from(response.number).is_ok_and(|ended| ended < named) {
+            output::write_stderr_line("warning: not every ID has matched a session of its own");
+        }
+        if !is_for_user {
+            output::write_stderr_line(
+                "the tokens of muster login stay valid: --user revokes them, too",
+            );
+        }
         if response.tokens > 0 {
             output::write_stderr_line(&format!(
                 "also revoked {} token(s) issued by Muster",
                 response.tokens
             ));
-        } else if response.number + response.refresh_tokens == 0 {
-            output::write_stderr_line("warning: no session matches: check the spelling");
         }
 
         output::data(&match (self.remote.output, response.number) {
             (Format::Json, number) => output::json_text(EndedJson { ended: number }),
             (Format::Table, 1) => "ended 1 session\n".to_owned(),
             (Format::Table, number) => format!("ended {number} sessions\n"),
-        })
+        })?;
+        if response.number + response.tokens + response.refresh_tokens == 0 {
+            return Err(Failure::new("no session matches")
+                .hint("check the spelling with muster user list")
+                .exit(Exit::Degraded));
+        }
+        Ok(())
     }
 }

@@ -13,6 +13,9 @@ use crate::values;
 /// The replicated state has the same limit.
 const LOGIN_LIFETIME_MAX: Duration = Duration::from_mins(10);
 
+/// A working day, so that a leaver cannot come back the next morning.
+const UNFOLLOWED_SESSION_LIFETIME: Duration = Duration::from_hours(12);
+
 impl Check<'_> {
     pub(super) fn login_lifetime(&mut self) -> Option<Duration> {
         let span = self.read(setting::LOGIN_LIFETIME, values::parse_duration)?;
@@ -33,6 +36,13 @@ impl Check<'_> {
             self.problem(setting::SESSION_DURATION, "must be at least 1s");
         }
         Some(span)
+    }
+
+    /// A duration that the operator has set applies to all users.
+    pub(super) fn unfollowed_session_lifetime(&self, lifetime: Duration) -> Duration {
+        let is_set = self.settings.origin(setting::SESSION_DURATION) != SettingSource::Default
+            || self.pachyderm("SESSION_DURATION_MINUTES").is_some();
+        if is_set { lifetime } else { UNFOLLOWED_SESSION_LIFETIME }
     }
 
     fn pachyderm_session_lifetime(&mut self, minutes: &str) -> Option<Duration> {

@@ -215,6 +215,7 @@ impl Check<'_> {
             localhost_issuer: self.localhost_issuer(),
             login_lifetime: login_lifetime?,
             session_lifetime: session_lifetime?,
+            unfollowed_session_lifetime: self.unfollowed_session_lifetime(session_lifetime?),
             console: !self.switch(setting::NO_CONSOLE),
             console_url: self.console_url(),
             json_api: !self.switch(setting::NO_JSON_API),

@@ -57,6 +57,12 @@ fn the_session_duration_can_be_set_in_minutes() {
     assert_eq!(flags(&[]).unwrap().session_lifetime, Duration::from_mins(5));
     let said = flags(&[("session-duration", "2h")]).unwrap();
     assert_eq!(said.session_lifetime, Duration::from_hours(2));
+    assert_eq!(said.unfollowed_session_lifetime, Duration::from_hours(2));
+    assert_eq!(flags(&[]).unwrap().unfollowed_session_lifetime, Duration::from_mins(5));
+    let usual = Flags::from_pairs([("data", "/d"), ("insecure", "true")]);
+    let default = Config::check(&Settings::merge(&usual, &|_| None)).unwrap();
+    assert_eq!(default.session_lifetime, Duration::from_hours(720));
+    assert_eq!(default.unfollowed_session_lifetime, Duration::from_hours(12));
     for wrong in [("session-duration", "0s"), ("login-lifetime", "11m"), ("login-lifetime", "0s")] {
         let error = flags(&[wrong]).unwrap_err().to_string();
         assert!(error.contains(wrong.0), "{error}");

@@ -22,6 +22,8 @@ const TOKEN_CHARS_ADVISED: usize = 32;
 pub struct DirectorySettings {
     /// The leader asks the directory periodically.
     pub is_polled: bool,
+    /// Nobody has asked for that with `followDirectory`.
+    pub is_polled_by_default: bool,
     pub removal_percent_max: u8,
     /// There are several during a rotation.
     scim_tokens: Vec<Digest>,
@@ -40,10 +42,16 @@ impl DirectorySettings {
         let percent = config.small_number("maxRemovalPercent")?;
         let binds_per_second = config.small_number("maxBindsPerSecond")?.unwrap_or_default();
 
+        let follows = config.boolean("followDirectory")?;
+        let scim_tokens = scim_tokens(config)?;
+        let is_polled_by_default =
+            follows.is_none() && kind == ConnectorType::Ldap && scim_tokens.is_empty();
+
         let settings = DirectorySettings {
-            is_polled: config.boolean("followDirectory")?.unwrap_or_default(),
+            is_polled: follows.unwrap_or(is_polled_by_default),
+            is_polled_by_default,
             removal_percent_max: percent.unwrap_or(REMOVAL_PERCENT_DEFAULT),
-            scim_tokens: scim_tokens(config)?,
+            scim_tokens,
             scim_groups: scim_groups(config)?,
             bind_interval: (Duration::from_secs(1).checked_div(binds_per_second.into()))
                 .unwrap_or_default(),
@@ -193,4 +201,31 @@ pub(super) trait SearchableDirectory: Send + Sync {
         accounts: Vec<KnownAccount>,
         scope: LookupScope,
     ) -> Result<AccountStatuses, ConnectorError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn ldap_is_polled_unless_it_opts_out_or_has_scim() {
+        for (kind, config, is_polled, is_followed) in [
+            (ConnectorType::Ldap, json!({}), true, true),
+            (ConnectorType::Ldap, json!({"followDirectory": true}), true, true),
+            (ConnectorType::Ldap, json!({"followDirectory": false}), false, false),
+            (ConnectorType::Ldap, json!({"scimToken": "t"}), false, true),
+            (ConnectorType::Ldap, json!({"scimToken": ""}), true, true),
+            (ConnectorType::Oidc, json!({}), false, false),
+        ] {
+            let settings =
+                DirectorySettings::new(kind, &mut ConfigObject::new(&config).unwrap()).unwrap();
+            assert_eq!(
+                (settings.is_polled, settings.is_followed()),
+                (is_polled, is_followed),
+                "{config}"
+            );
+        }
+    }
 }

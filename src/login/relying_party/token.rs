@@ -7,8 +7,10 @@ use muster_identity::oidc_client::OidcError;
 use muster_identity::oidc_config::DecryptedOidcConfig;
 use muster_log::{Internal, IssueUserToken, RejectionKind};
 use muster_replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, NotDone, RETRY_DELAY};
+use muster_state::State;
 use muster_state::auth::logins::LoginProgress;
 use muster_state::auth::user_name::UserName;
+use muster_state::identity::accounts::AccountRef;
 use muster_state::rejection;
 use muster_state::secret::{Digest, token_digest};
 use tokio::time::Instant;
@@ -35,7 +37,7 @@ impl LoginFlow {
                 LoginProgress::SignedIn { subject, .. } => {
                     let command = IssueUserToken {
                         subject: subject.clone(),
-                        ttl_seconds: self.0.config.session_lifetime.as_secs(),
+                        ttl_seconds: self.token_lifetime(&current, subject).as_secs(),
                         login_digest: digest.to_vec().into(),
                         ..IssueUserToken::default()
                     };
@@ -77,9 +79,10 @@ impl LoginFlow {
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
         // A token without `iat` counts as older than any revocation.
         let issued_us = user.issued_at.saturating_mul(1_000_000).max(1);
+        let subject = UserName::of_address(&user.email).into_principal();
         let command = IssueUserToken {
-            subject: UserName::of_address(&user.email).into_principal(),
-            ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
+            ttl_seconds: remaining.min(self.token_lifetime(&state, &subject)).as_secs(),
+            subject,
             groups: Some(groups_claim(&state, &user)),
             id_token_issued_us: issued_us,
             ..IssueUserToken::default()
@@ -94,6 +97,18 @@ impl LoginFlow {
             }
             issued => Ok(issued?),
         }
+    }
+
+    /// One followed account is sufficient, because the lock of a directory covers the whole person.
+    fn token_lifetime(&self, state: &State, subject: &str) -> Duration {
+        let person = state.people().find_person(subject).unwrap_or_default();
+        let accounts = state.accounts().accounts_of(&person);
+        let is_followed = accounts.into_iter().any(|account| {
+            let connector = AccountRef::of_row(account).connector;
+            !account.is_reported && self.0.followed_connector(state, connector).is_some()
+        });
+        let config = &self.0.config;
+        if is_followed { config.session_lifetime } else { config.unfollowed_session_lifetime }
     }
 
     /// Generates a token and issues it, with retries until `deadline`. When a response was lost,

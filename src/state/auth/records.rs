@@ -66,6 +66,7 @@ impl AuthState {
             subject: token.subject.as_ref().to_owned(),
             expires_us: token.expires.as_micros(),
             issued_index: token.issued_index,
+            created_by: token.created_by.as_deref().unwrap_or_default().to_owned(),
         })
     }
 
@@ -132,6 +133,7 @@ impl AuthState {
             }
             let expires = record.expires();
             self.tokens.insert(digest, &record.subject, expires, record.issued_index);
+            self.tokens.set_creator(&digest, &record.created_by);
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ impl ReplicatedCommand for IssueRobotToken {
         check_principal_visible(state, "robot", &robot_principal(self))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<TokenIssued, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<TokenIssued, Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         auth.require_on()?;
@@ -57,6 +57,9 @@ impl ReplicatedCommand for IssueRobotToken {
 
         let expires = if ttl == 0 { LogTime::NEVER } else { entry.time + Duration::from_secs(ttl) };
         auth.tokens.insert(digest, &subject, expires, entry.index);
+        if entry.has(Feature::TokenCreators) {
+            auth.tokens.set_creator(&digest, caller.name());
+        }
         Ok(TokenIssued { subject, ..TokenIssued::default() }.with_expires(expires))
     }
 }

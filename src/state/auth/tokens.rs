@@ -48,6 +48,8 @@ pub struct AuthToken {
     pub expires: LogTime,
     /// Index of the log entry that issued the token; 0 = unknown, issued by an older release.
     pub issued_index: u64,
+    /// Who has issued or restored the token. None for a login, for root, and below feature level 12.
+    pub created_by: Option<Arc<str>>,
 }
 
 impl AuthToken {
@@ -223,7 +225,12 @@ impl AuthTokens {
     pub(crate) fn insert(&mut self, digest: Digest, subject: &str, expires: LogTime, issued: u64) {
         self.revocation_list.remove(&digest);
         let subject = self.shared_subject(subject);
-        let token = AuthToken { subject: Arc::clone(&subject), expires, issued_index: issued };
+        let token = AuthToken {
+            subject: Arc::clone(&subject),
+            expires,
+            issued_index: issued,
+            created_by: None,
+        };
         self.by_subject.insert((Arc::clone(&subject), issued, digest));
         if expires != LogTime::NEVER {
             self.by_expiry.insert((expires, digest));
@@ -242,6 +249,12 @@ impl AuthTokens {
             *self.unrevoked_counts.entry(subject).or_default() += 1;
         }
         self.by_digest.insert(digest, token);
+    }
+
+    pub(crate) fn set_creator(&mut self, digest: &Digest, creator: &str) {
+        if let Some(token) = self.by_digest.get_mut(digest) {
+            token.created_by = (!creator.is_empty()).then(|| Arc::from(creator));
+        }
     }
 
     /// Shares the string of a subject that has tokens already.

@@ -1,6 +1,6 @@
 //! The conditions under which a managed cluster enforces locks and policies. They are computed from
 //! the last report of its agent, the age of that report, and the current state. The conditions in
-//! turn decide whether a lock is shown as "confirmed", and a policy as "applied".
+//! turn decide whether locks and policies are shown as "applied".
 //!
 //! `checks` has the rule of each condition, and `docs/guides/management.md` lists them.
 
@@ -11,6 +11,9 @@ use super::checks::Checks;
 use crate::LogTime;
 use crate::fleet::health::conditions::{AGENT_SILENT, CONDITIONS};
 use crate::fleet::health::protection;
+
+/// If one of these conditions fails, a locked user can use the cluster, whatever the agent has revoked.
+const LOCK_BYPASSES: [Kind; 3] = [Kind::Auth, Kind::Deployment, Kind::Login];
 
 /// If one of these conditions fails, neither locks nor policies count as enforced.
 const BASICS: [Kind; 5] = [Kind::Agent, Kind::Pachd, Kind::Auth, Kind::Token, Kind::Deployment];
@@ -35,8 +38,6 @@ pub struct Condition {
 pub struct Conditions {
     /// All conditions, beginning with the most basic one.
     pub all: Vec<Condition>,
-    /// The revision up to which the agent has applied locks and unlocks.
-    pub applied_locks: u64,
 }
 
 impl Conditions {
@@ -58,8 +59,7 @@ impl Conditions {
             .any(|condition| condition.kind == kind && condition.outcome == ConditionOutcome::Ok)
     }
 
-    /// The failure that keeps all locks from being confirmed, even the locks that the agent has
-    /// applied.
+    /// The failure that keeps the cluster from enforcing further locks.
     pub fn lock_obstacle(&self) -> Option<&str> {
         self.failure_in_basics_or(&[Kind::Locks, Kind::Login])
     }
@@ -87,7 +87,6 @@ pub(super) fn applied_locks(report: &SyncReport) -> u64 {
 impl Agents<'_> {
     /// The conditions of a cluster at the time `now`. Returns none unless the cluster is managed.
     pub fn conditions(self, id: &str, now: LogTime) -> Option<Conditions> {
-        let applied_locks = applied_locks(self.management.clusters.report(id)?);
         let mut all = self.reported_conditions(id, now)?;
 
         let agent_outcome = match self.fleet.get(id)?.health.protection() {
@@ -104,7 +103,25 @@ impl Agents<'_> {
 
         // `Kind::Agent` is the first entry of `CONDITIONS`.
         all.first_mut()?.outcome = agent_outcome;
-        Some(Conditions { all, applied_locks })
+        Some(Conditions { all })
+    }
+
+    /// Whether the last report, however old it is, shows that locked users can get into the cluster. Nothing
+    /// else takes a confirmation back: revoked tokens stay revoked while an agent is away.
+    pub fn are_locks_bypassed(self, id: &str, now: LogTime) -> bool {
+        Checks::new(self, id, now).is_some_and(|checks| {
+            LOCK_BYPASSES
+                .into_iter()
+                .any(|kind| matches!(checks.outcome(kind), ConditionOutcome::Failed(_)))
+        })
+    }
+
+    /// When a cluster has confirmed the lock or unlock with this revision, if that is still known.
+    pub fn lock_confirmed_at(self, id: &str, revision: u64) -> Option<LogTime> {
+        let mut all = self.management.clusters.get(id)?.lock_confirmations.iter();
+        let confirmation =
+            all.find(|it| it.after_revision < revision && revision <= it.revision)?;
+        Some(LogTime::from_micros(confirmation.confirmed_us))
     }
 
     /// The conditions by the content of the last report, however old that report is.

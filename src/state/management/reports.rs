@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use muster_log::{ConditionKind, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport};
+use muster_log::{
+    ConditionKind, LockConfirmation, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport,
+};
 use muster_system::saturating_cast;
 use muster_types::v1::SyncRequest;
 use prost::Message as _;
@@ -110,7 +112,15 @@ impl AgentHandler<'_> {
         // The report may have been computed from an earlier state, or have arrived late. It must
         // neither take back confirmed locks, nor claim newer state after the policies were
         // confirmed.
-        report.locks = report.locks.max(stored.map_or(0, |stored| stored.locks));
+        let after_revision = stored.map_or(0, |stored| stored.locks);
+        report.locks = report.locks.max(after_revision);
+        let is_confirmation =
+            report.locks > after_revision && self.entry.has(Feature::LockConfirmations);
+        let confirmation = is_confirmation.then(|| LockConfirmation {
+            after_revision,
+            revision: report.locks,
+            confirmed_us: now.as_micros(),
+        });
         if self.management.discarded.is_empty() {
             report.has_newer_state = false;
         }
@@ -135,6 +145,10 @@ impl AgentHandler<'_> {
         self.modify_managed(id, |row| {
             row.report = Some(report);
             row.set_reported(now);
+            row.lock_confirmations.extend(confirmation);
+            if row.lock_confirmations.len() > limits::LOCK_CONFIRMATIONS_MAX {
+                row.lock_confirmations.remove(0);
+            }
         });
         progress
     }

@@ -1,10 +1,12 @@
 //! Deletes the accounts of a deleted connector, and ends the access that their users still have at
-//! this server and at clusters.
+//! this server and at clusters. A user with another account loses only the groups of the deleted one.
 //!
 //! One command deletes a limited batch of accounts, and replies with their number. The caller
 //! repeats the command until no account is left.
 
-use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved};
+use std::collections::BTreeSet;
+
+use muster_log::{Account, AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved};
 use muster_system::saturating_cast;
 
 use super::PeopleHandler;
@@ -40,21 +42,35 @@ impl ReplicatedCommand for ForgetAccounts {
             return Ok(TokensRemoved::default());
         }
 
-        // One `User` stands for all people in the batch, so that their access ends in one pass.
-        let users = state.people().user_with(batch, []);
-        state.people_handler().end_access(Scope::AllSessions(&users));
-        state.people_handler().withdraw_keys_of(&users);
-        let now = state.time;
-        for name in &users.names {
-            state.people_handler().sign_out_of_clusters(name, now, "its connector was deleted");
+        let number = saturating_cast::<u64>(batch.len());
+        let (remaining, leaving): (Vec<_>, Vec<_>) = batch.into_iter().partition(|id| {
+            let account = state.accounts().stored_account(AccountRef::of_id(id));
+            state.has(Feature::RemainingAccounts)
+                && account.is_some_and(|it| state.people().has_other_account(it))
+        });
+        for id in &remaining {
+            state.people_handler().detach_account(AccountRef::of_id(id));
         }
-
-        for account in &users.accounts {
-            state.people_handler().delete_account(AccountRef::of_id(account));
+        if !leaving.is_empty() {
+            sign_out_and_delete(state, leaving);
         }
         // In the reply to this command, `number` counts accounts, not tokens.
-        let number = saturating_cast::<u64>(users.accounts.len());
         Ok(TokensRemoved { number, ..TokensRemoved::default() })
+    }
+}
+
+fn sign_out_and_delete(state: &mut State, accounts: Vec<AccountId>) {
+    // One `User` stands for all people in the batch, so that their access ends in one pass.
+    let users = state.people().user_with(accounts, []);
+    state.people_handler().end_access(Scope::AllSessions(&users));
+    state.people_handler().withdraw_keys_of(&users);
+    let now = state.time;
+    for name in &users.names {
+        state.people_handler().sign_out_of_clusters(name, now, "its connector was deleted");
+    }
+
+    for account in &users.accounts {
+        state.people_handler().delete_account(AccountRef::of_id(account));
     }
 }
 
@@ -69,6 +85,21 @@ fn next_batch(state: &State, connector: &str, caller: &Principal) -> Vec<Account
 }
 
 impl PeopleHandler<'_> {
+    /// Deletes an account with its groups, so that the other accounts of the person decide them.
+    fn detach_account(&mut self, key: AccountRef<'_>) {
+        let Some(stored) = self.accounts().stored_account(key) else { return };
+        let linked = self.accounts().linked_accounts(vec![stored]);
+        let account = Account { groups: Vec::new(), ..stored.clone() };
+
+        // No group counts as removed, because another account may have it too.
+        self.identity.sign_ins.accounts.set(account);
+        self.derive_groups(key, &BTreeSet::new());
+        self.delete_account(key);
+        for other in &linked {
+            self.derive_groups(AccountRef::of_id(other), &BTreeSet::new());
+        }
+    }
+
     pub(crate) fn delete_account(&mut self, key: AccountRef<'_>) {
         self.identity.sign_ins.accounts.remove(&key.text());
     }

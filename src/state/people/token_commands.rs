@@ -68,7 +68,7 @@ impl ReplicatedCommand for RestoreToken {
         Some(format!("token of {}", self.subject))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         let entry = state.entry();
         let auth = &mut state.auth;
         auth.require_on()?;
@@ -82,6 +82,9 @@ impl ReplicatedCommand for RestoreToken {
         state.management.locks().require_unlocked(&self.subject)?;
 
         auth.tokens.insert(digest, &self.subject, expires, entry.index);
+        if entry.has(Feature::TokenCreators) {
+            auth.tokens.set_creator(&digest, caller.name());
+        }
         Ok(())
     }
 }

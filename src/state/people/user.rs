@@ -52,6 +52,18 @@ impl People<'_> {
         Ok(person)
     }
 
+    /// Whether the person of this account has also signed in through another connector that still exists.
+    pub fn has_other_account(self, account: &Account) -> bool {
+        let own = AccountRef::of_row(account).connector;
+        let accounts = self.accounts();
+        let linked = accounts.linked_accounts(vec![account]);
+        linked.iter().map(AccountRef::of_id).any(|other| {
+            other.connector != own
+                && self.identity.connectors().get(other.connector).is_some()
+                && accounts.stored_account(other).is_some_and(|it| !it.is_reported)
+        })
+    }
+
     /// The user who has these accounts. The names of the user are the `given` principals and the
     /// addresses of the accounts, each in all known spellings.
     pub(crate) fn user_with(

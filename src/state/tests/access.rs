@@ -172,6 +172,8 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ListEnrollmentTokens: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/ListLocks: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/ListPolicies: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/ListRemainingAccess: (off) accessViewer clusterAdmin root
+        /muster.v1.Management/ListTokens: clusterAdmin root
         /muster.v1.Management/ListUsers: (off) accessViewer clusterAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
         /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin onCall root
@@ -179,6 +181,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ReleaseFromLock: (off) clusterAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
         /muster.v1.Management/RevokeEnrollmentToken: (off) clusterAdmin root
+        /muster.v1.Management/RevokeTokenById: clusterAdmin root
         /muster.v1.Management/RotateSecrets: (off) clusterAdmin root
         /muster.v1.Management/SetPolicy: (off) clusterAdmin root
         /muster.v1.Management/UnlockUser: (off) clusterAdmin root
@@ -202,12 +205,13 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Notification/Test: (off) clusterAdmin root
         /muster.v1.Provider/CheckConnector: clusterAdmin idpAdmin root
         /muster.v1.Provider/ConfigureClient: clusterAdmin oidcAppAdmin root
+        /muster.v1.Provider/CountConnectorUsers: clusterAdmin idpAdmin root
         /muster.v1.Provider/CreateClient: clusterAdmin oidcAppAdmin root
         /muster.v1.Provider/GetClientSettings: clusterAdmin oidcAppAdmin root
         /muster.v1.Provider/ListConnectorStates: clusterAdmin idpAdmin root
-        /muster.v1.Provider/ListSessions: clusterAdmin root
+        /muster.v1.Provider/ListSessions: every token
         /muster.v1.Provider/ResetTotp: clusterAdmin root
-        /muster.v1.Provider/RevokeSessions: clusterAdmin root
+        /muster.v1.Provider/RevokeSessions: every token
         /muster.v1.Provider/RotateClientSecret: clusterAdmin oidcAppAdmin root
         /muster.v1.Provider/RotateSigningKey: clusterAdmin identityAdmin root
         /muster.v1.Provider/UnlockPassword: clusterAdmin idpAdmin root

@@ -381,3 +381,14 @@ fn a_rotation_revokes_the_configured_root_token_from_level_6() {
     assert!(!is_revoked(6, "rotate new file=new", "new"));
     assert!(!is_revoked(6, "rotate new file=r", "r"), "the file has the token of a robot");
 }
+
+#[test]
+fn a_robot_token_has_its_creator_from_level_12() {
+    for (level, creator) in [(11, None), (12, Some("pach:root"))] {
+        let state = replica_after(level, SECURED).state;
+        let loaded = State::from_records(state.records()).unwrap();
+        let (_, token) = loaded.auth().tokens().by_subject_prefix("robot:").next().unwrap();
+        assert_eq!(token.created_by.as_deref(), creator);
+        assert_eq!(loaded.digest(), state.digest());
+    }
+}

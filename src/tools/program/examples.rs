@@ -79,6 +79,8 @@ const EXAMPLES: &[&str] = &[
     "directory approve company",
     "user lock ann@example.com --wait 1m",
     "user list-locks",
+    "access token list --created-by ann@example.com",
+    "access token revoke 3f9a1c07d2e84b65",
     "user describe-lock ann@example.com",
     "user unlock ann@example.com",
     "auth set enterprise clusterAdmin group:platform",

@@ -31,12 +31,11 @@ pub(super) const SYNONYMS: [&[&str]; 7] = [
 ];
 
 /// These changes ask no question. They accept `--yes`, so that nobody has to remember which ones do.
-const WITHOUT_QUESTION: [&str; 13] = [
+const WITHOUT_QUESTION: [&str; 12] = [
     "user lock",
     "user unlock",
     "connector create",
     "connector update",
-    "connector delete",
     "idp create-connector",
     "idp update-connector",
     "idp delete-connector",

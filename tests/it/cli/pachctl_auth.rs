@@ -119,7 +119,15 @@ async fn d49_auth_output_matches_pachctl() {
         ROOT
         2| Stored the token in the context test.
         $ auth activate --supply-root-token --only-activate any words
+        WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.
+        Pachyderm root token:
+        ROOT
+        2| Stored the token in the context test.
         $ auth activate --supply-root-token
+        WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.
+        Pachyderm root token:
+        ROOT
+        2| Stored the token in the context test.
         2| failed to configure OIDC client ID: secrets are stored encrypted only: give every replica the same --data-key-file
         exit 1
         $ auth whoami and more

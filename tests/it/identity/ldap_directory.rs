@@ -1,4 +1,4 @@
-//! `followDirectory` with OpenLDAP. The tests of the state have the rules.
+//! Following a directory, with OpenLDAP. The tests of the state have the rules.
 
 use std::fmt::Write as _;
 
@@ -81,7 +81,7 @@ impl Company {
 #[tokio::test]
 async fn the_next_leader_finishes_a_round() {
     let matcher = json!({"userAttr": "DN", "groupAttr": "member", "recursionGroupAttr": "member"});
-    let settings = json!({"followDirectory": true, "groupSearch": {"userMatchers": [matcher]}});
+    let settings = json!({"groupSearch": {"userMatchers": [matcher]}});
     let Some(mut company) = Company::start(3, "8s", 3, &settings).await else { return };
     let leader = wait::until("a leader", || {
         (0..3).find(|at| company.replicas.metric(*at, "muster_raft_is_leader") == Some(1))

@@ -189,8 +189,9 @@ async fn a_logout_needs_the_user_or_an_administrator() {
     assert_eq!(phone.outcome(&replicas, &[]).await, "page");
 
     use_token(&cli, &create_robot_token(&replicas.client(0), "no-role", 0).await);
-    for command in [&["list"][..], &["revoke", "--user", MOCK_EMAIL]] {
-        let error = cli.fails(&[&["user", "session"], command].concat());
+    assert_eq!(cli.ok(&["user", "session", "list"]).trim(), "no sessions");
+    for command in ["list", "revoke"] {
+        let error = cli.fails(&["user", "session", command, "--user", MOCK_EMAIL]);
         assert!(error.contains("not authorized"), "{error}");
     }
     let invalid = "{id: a, name: a, public: true, client_credentials: true}";

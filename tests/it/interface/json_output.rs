@@ -295,8 +295,10 @@ fn record_lists(recorder: &mut Recorder) {
 fn record_users(recorder: &mut Recorder) {
     recorder.record_with("user list", "", &["/accounts/0"]);
     recorder.record("user describe", "kilgore@kilgore.trout");
-    recorder.run("idp delete-connector m");
-    recorder.record("user forget", "--connector=m --yes");
+    recorder.record("connector delete", "m --yes");
+    recorder.run("auth get-robot-token listed");
+    let listed = recorder.record("access token list", "--owner=robot:listed");
+    recorder.record("access token revoke", listed["tokens"][0]["id"].as_str().unwrap());
 
     let token = "a-token-for-scim-of-more-than-32-characters";
     let connector =
@@ -407,7 +409,7 @@ fn restart_alone(replicas: &mut Replicas) {
 }
 
 /// Commands that print the format of another command.
-const SAME_FORMAT: [(&str, &str); 10] = [
+const SAME_FORMAT: [(&str, &str); 9] = [
     ("access describe", "access list"),
     ("silence update", "silence create"),
     ("silence delete", "silence end"),
@@ -416,7 +418,6 @@ const SAME_FORMAT: [(&str, &str); 10] = [
     ("connector describe", "idp get-connector"),
     ("connector create", "idp create-connector"),
     ("connector update", "idp update-connector"),
-    ("connector delete", "idp delete-connector"),
     ("license describe", "license get-state"),
 ];
 

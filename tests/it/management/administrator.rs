@@ -63,6 +63,13 @@ impl Administrator {
         serde_json::from_str(&ran.out).unwrap_or_else(|_| panic!("muster {line}: {ran:?}"))
     }
 
+    /// Locks a user whom Muster may not know, and waits until all managed clusters have confirmed that.
+    #[track_caller]
+    pub(super) fn lock(&self, user: &str) {
+        let lock = self.json(&format!("user lock {user} --wait 60s"));
+        assert!(lock["pending"] == 0 && lock["unreachable"] == 0, "{lock}");
+    }
+
     /// Repeats a command until its output has this value at a JSON pointer.
     pub(super) fn wait_json(&self, line: &str, pointer: &str, wanted: impl Into<Value>) {
         let wanted = wanted.into();

@@ -20,7 +20,6 @@ async fn an_enrollment_closes_the_cluster_and_prints_the_policies_that_open_it()
         let roles = [pachd.roles("", EVERYBODY), pachd.roles("default", EVERYBODY)];
         (roles == [["projectCreator"], ["projectWriter"]]).then_some(())
     });
-    admin.ok("access list --refresh");
     admin.fails("cluster close --all --yes", 7, "the policy a-projectcreator gives all users");
     admin.fails("cluster close a typo --yes", 1, "typo");
 }
@@ -31,7 +30,6 @@ async fn one_command_closes_clusters_that_have_the_default_roles() {
     let (pachd, agent) = admin.manage("a", 11, "").await;
     pachd.set_roles("", EVERYBODY, &["projectCreator"]);
     pachd.set_roles("default", EVERYBODY, &["projectViewer", "projectWriter"]);
-    admin.ok("access list --refresh");
 
     assert!(admin.ok("cluster close a --dry-run").contains("projectWriter on project default"));
     admin.fails("cluster close a", 2, "--yes");

@@ -106,7 +106,8 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
                 .then_some(())
         });
     }
-    confirmed(5);
+    // The cluster that refuses its agent has revoked the tokens before.
+    confirmed(6);
     let unprotected = DAMAGES.len() - DOWN.len();
     assert!(admin.run("status").out.contains(&format!("{unprotected} clusters are UNPROTECTED")));
     assert!(admin.ok("cluster describe auth").contains("all (not in force)"));

@@ -74,7 +74,7 @@ async fn an_agent_starts_without_the_replica_of_its_enrollment() {
     let _agent = RunningAgent::start(&admin.cli.home().join("muster-a/credentials.json"), &pachd);
     admin.wait_json("cluster describe a", "/managed", true);
     let token = pachd.state().issue_token(ANN);
-    admin.ok(&format!("user lock {ANN} --wait 40s"));
+    admin.lock(ANN);
     assert!(!pachd.state().tokens.contains_key(&token));
 
     assert_eq!(admin.json("cluster delete a -y")["deleted_clients"], json!(["a"]));

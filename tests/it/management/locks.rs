@@ -8,10 +8,15 @@ use super::administrator::Administrator;
 use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
 use crate::support::wait;
 
-/// Without the lines that have a time.
+/// Without the lines that are about a time, and with zeros in the times of confirmations.
 fn without_times(text: &str) -> String {
     let lines = text.split_inclusive('\n');
-    lines.filter(|line| !line.starts_with("state:") && !line.starts_with("ID tokens")).collect()
+    let lines = lines.filter(|line| !line.starts_with("state:") && !line.starts_with("ID tokens"));
+    let masked = lines.map(|line| {
+        let is_row = line.contains("  confirmed  ");
+        if is_row { line.replace(|c: char| c.is_ascii_digit(), "0") } else { line.to_owned() }
+    });
+    masked.collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,11 +71,15 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         Also revoked:          user:KILGORE@kilgore.trout
         clusters:              1 confirmed, 1 pending, 1 unreachable, 1 unmanaged
 
-        CLUSTER  STATE        REASON
-        stopped  pending      -
-        broken   unreachable  pachd does not accept the agent as its administrator
-        plain    unmanaged    -
-        up       confirmed    -
+        CLUSTER  STATE        CONFIRMED AT          REASON
+        stopped  pending      -                     -
+        broken   unreachable  -                     pachd does not accept the agent as its administrator
+        plain    unmanaged    -                     -
+        up       confirmed    0000-00-00T00:00:00Z  -
+
+        Muster knows of no remaining role or robot token.
+        Clusters do not record who has created a robot token or a pipeline. Check those with muster access list.
+        This list is incomplete: muster access list --all --refresh names the clusters without a current report.
         2| error: the lock is stored, but 3 cluster(s) have not confirmed it
         2|   cause: pending clusters will apply the change soon, and unreachable ones once the listed problem is fixed
         2|   cause: the user's tokens stay valid in unmanaged clusters
@@ -85,11 +94,15 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         Also revoked:          user:KILGORE@kilgore.trout
         clusters:              3 confirmed, 0 pending, 0 unreachable, 1 unmanaged
 
-        CLUSTER  STATE      REASON
-        plain    unmanaged  -
-        broken   confirmed  -
-        stopped  confirmed  -
-        up       confirmed  -
+        CLUSTER  STATE      CONFIRMED AT          REASON
+        plain    unmanaged  -                     -
+        broken   confirmed  0000-00-00T00:00:00Z  -
+        stopped  confirmed  0000-00-00T00:00:00Z  -
+        up       confirmed  0000-00-00T00:00:00Z  -
+
+        Muster knows of no remaining role or robot token.
+        Clusters do not record who has created a robot token or a pipeline. Check those with muster access list.
+        This list is incomplete: muster access list --all --refresh names the clusters without a current report.
         2| error: the lock is stored, but 1 cluster(s) have not confirmed it
         2|   cause: the user's tokens stay valid in unmanaged clusters
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each unmanaged cluster
@@ -111,6 +124,8 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
 
     admin.ok("snapshot save saved.snap");
     // The command returns only after the revocation.
+    admin.run("access list --all --refresh");
+    // Only a cluster knows Bob, but that is sufficient.
     admin.fails("user lock bob@x.example --ignore-unmanaged", 0, "check the spelling");
     assert_eq!((up.is_valid(&of_bob), up.is_valid(&unlocked)), (false, true));
     restore_loses_a_lock(&mut admin);
@@ -142,7 +157,7 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     let old_disk = admin.replicas.copy_data_folder(0, "old");
     admin.ok(&format!("{set_policy} repoReader"));
     wait_roles(&["repoReader"]);
-    admin.ok("user lock bob@x.example");
+    admin.lock("bob@x.example");
 
     admin.replicas.kill(0);
     admin.replicas.set_data_folder(0, old_disk);
@@ -154,4 +169,18 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     let of_bob = pachd.sign_in("bob@x.example", &[]);
     wait::until("the revocation", || (!pachd.is_valid(&of_bob)).then_some(()));
     assert_eq!(pachd.roles("", "user:ann@x.example"), ["repoReader"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_confirmation_and_its_time_outlast_the_agent() {
+    let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
+    let (_pachd, mut agent) = admin.manage("a", 11, "").await;
+    let confirmed = admin.json("user lock ann@x.example --wait 60s")["clusters"].take();
+    assert!(confirmed[0]["confirmed_at"].is_string(), "{confirmed}");
+    admin.run("user lock bob@x.example --wait 60s");
+
+    agent.kill();
+    admin.run("user lock carl@x.example --wait 0s");
+    admin.wait_json("user describe-lock carl@x.example --wait 0s", "/unreachable", 1);
+    assert_eq!(admin.json("user describe-lock ann@x.example --wait 0s")["clusters"], confirmed);
 }

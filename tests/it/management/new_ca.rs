@@ -63,7 +63,7 @@ async fn an_agent_follows_an_announced_ca_and_no_mistake_cuts_it_off() {
     drop(agent);
     let _agent = Process::spawn("agent", &mut command, &folder.join("log"));
     let token = pachd.sign_in("ann@x.example", &[]);
-    admin.ok("user lock ann@x.example --wait 60s");
+    admin.lock("ann@x.example");
     assert!(!pachd.is_valid(&token));
 
     serve_certificate_of(&mut admin, "stranger");

@@ -111,12 +111,8 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
 
         no policy grants a role
 
-        REPORTED ROLE   ON               CLUSTER   BOUND TO         GIVEN BY
-        projectCreator  cluster          (muster)  allClusterUsers  a direct grant
-        projectCreator  cluster          a         allClusterUsers  a direct grant
-        projectWriter   project default  a         allClusterUsers  a direct grant
-        projectCreator  cluster          b         allClusterUsers  a direct grant
-        projectWriter   project default  b         allClusterUsers  a direct grant
+        REPORTED ROLE   ON       CLUSTER   BOUND TO         GIVEN BY
+        projectCreator  cluster  (muster)  allClusterUsers  a direct grant
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
         2| warning: Muster knows nobody named "ann@x.example", so this answer may lack the roles of whom you mean

@@ -29,14 +29,15 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     admin.ok("access list --all --refresh");
 
     let lock = admin.run("user lock ANN@x.example");
-    assert!(lock.err.contains("repoOwner on repo default/images in a"), "{lock:?}");
+    let command = "pachctl auth set repo --project default images none user:ann@x.example";
+    assert!(
+        lock.out.contains("repoOwner on repo default/images in a") && lock.out.contains(command),
+        "{lock:?}"
+    );
     let csv = admin.ok(CSV);
     assert_eq!(
         lines_of(&csv, "user:ann@x.example"),
-        [
-            "user:ann@x.example,clusterAdmin,a,cluster,group:ops,policy,admins,,TIME,,locked-user,,",
-            "user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user,,",
-        ]
+        ["user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user,,",]
     );
     assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,"]);
     assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,"]);
@@ -45,7 +46,7 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
 
     let findings = admin.json("access list --all --findings --role CLUSTERADMIN --tier production");
     let principals = findings["rows"].as_array().unwrap().iter().map(|row| &row["principal"]);
-    assert_eq!(principals.collect::<Vec<_>>(), ["group:=nobody", "user:ann@x.example"]);
+    assert_eq!(principals.collect::<Vec<_>>(), ["group:=nobody"]);
     admin.fails("access list --all --role clusterAdmn", 2, "clusterAdmin");
     admin.fails("access list --all --cluster a,b", 1, "no cluster b");
 
@@ -153,4 +154,16 @@ async fn following_a_directory_signs_out_users_without_an_account() {
     assert!(pachd.state().tokens.contains_key(&robot));
     assert!(admin.ok("audit list").contains("1 without an account: user:ann@x.example"));
     assert!(!admin.ok("user list-locks").contains("user:"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn robot_user_is_announced_and_a_second_token_of_the_agent_is_a_finding() {
+    let admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 11, "").await;
+    let plan = admin.run("policy create ci --all --principal group:ci --role robotUser --dry-run");
+    assert!(format!("{}{}", plan.out, plan.err).contains("equals clusterAdmin"), "{plan:?}");
+
+    assert!(!admin.ok(CSV).contains("second-agent-token"));
+    pachd.state().issue_token(muster_agent::ROBOT);
+    assert!(admin.ok(CSV).contains("second-agent-token"));
 }

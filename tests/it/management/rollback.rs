@@ -55,7 +55,7 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     restart(&mut admin, current, &[2]);
     drop(agent);
     let agent = start_agent(&admin, current, &pachd);
-    admin.ok("user lock ann@x.example --wait 60s");
+    admin.lock("ann@x.example");
     admin.ok("license add-cluster --id new --address grpc://new.example:30650");
     admin.ok("policy create guest --all --principal user:guest@x --role repoReader --for 1h --yes");
     let has_role = || !pachd.roles("", "user:guest@x").is_empty();

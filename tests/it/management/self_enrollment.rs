@@ -78,7 +78,7 @@ impl Pod {
 
 fn assert_enforces_a_lock(admin: &Administrator, pachd: &TestPachd, user: &str) {
     let token = pachd.sign_in(user, &[]);
-    admin.ok(&format!("user lock {user} --wait 60s"));
+    admin.lock(user);
     assert!(!pachd.is_valid(&token));
 }
 

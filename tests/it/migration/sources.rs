@@ -101,11 +101,20 @@ fn change_connector(postgres: &Postgres, id: &str, settings: &Value) {
     postgres.execute("dex", &sql);
 }
 
-/// Gives both connectors addresses on the loopback, because replicas check them.
+/// Gives both connectors addresses on the loopback, because replicas check them, and the restrictions
+/// without which they would not be migrated.
 fn move_connectors_to_loopback(postgres: &Postgres) {
     let unused = format!("127.0.0.1:{}", ports::free());
-    change_connector(postgres, "hub", &json!({ "hostName": unused }));
-    change_connector(postgres, "directory", &json!({ "host": unused }));
+    let hub = json!({
+        "hostName": unused, "orgs": [{"name": "example"}], "allowedEmailDomains": ["hub.example"],
+        "groupPrefix": "hub:",
+    });
+    change_connector(postgres, "hub", &hub);
+    change_connector(
+        postgres,
+        "directory",
+        &json!({ "host": unused, "allowedEmailDomains": ["example.com"] }),
+    );
 }
 
 /// Starts a directory that accepts the connector's password.
@@ -213,15 +222,15 @@ async fn a_snapshot_of_the_databases_replaces_the_server() {
         cluster              3      apac, emea, us-east
         identity provider    1      http://127.0.0.1:1658/
         OIDC client          2      emea, pachd
-        connector            2      directory, hub
+        connector            1      directory
         login configuration  1      http://127.0.0.1:1658/
 
         NOT MIGRATED                  REASON
         last heartbeats               a cluster is PENDING, with an unknown version, until its next heartbeat
         signing keys, refresh tokens  users of applications such as Console have to log in again
+        connector hub                 every account of this public service could sign in: set orgs, or allowAnyAccount: true to admit them; its provider could sign in as any user of the connector directory: set allowedEmailDomains to the domains of its own users
 
         note: the issuer http://127.0.0.1:1658/ must be routed to --identity-listen or --shared-listen of the replicas
-        note: connector hub: every account of this service can sign in: set orgs
     "#]].assert_eq(&plan.out);
 
     add_sessions(&postgres);
@@ -276,6 +285,8 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
         if !["authproxy", "keystone", "ldap", "saml"].contains(&kind.as_str()) {
             (config["clientID"], config["clientSecret"]) = (json!("m"), json!("secret-of-it"));
         }
+        config["allowedEmailDomains"] = json!([format!("{kind}.example")]);
+        (config["groupPrefix"], config["allowAnyAccount"]) = (json!(""), json!(true));
         format!("('{kind}', '{kind}', 'Name', '1', '{config}')")
     });
     let rows = rows.collect::<Vec<_>>().join(", ");
@@ -303,15 +314,15 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
             .collect::<String>()
     };
     // `google.json` exists here, but only the operator chooses what is read.
-    expect![[r"
-        connector 9 atlassian-crowd, authproxy, bitbucket-cloud, gitea, gitlab, keystone, linkedin, microsoft, …
+    expect![[r#"
+        connector 9 atlassian-crowd
         connector github its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
         connector google its configuration refers to files: copy them, and add --connector-file google.json=FILE
         connector ldap its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE --connector-file /dexcreds/key.pem=FILE
         connector oidc its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
         connector openshift its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
         connector saml its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
-    "]].assert_eq(&lines(&[], "connector"));
+    "#]].assert_eq(&lines(&[], "connector"));
     let missing = migrate(&cli, &postgres, &["--connector-file=google.json=none"]);
     assert_fails(&missing, 1, "cannot read none");
     assert_fails(&migrate(&cli, &postgres, &["--connector-file=ca"]), 2, "expected PATH=FILE");

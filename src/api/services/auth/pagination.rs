@@ -123,8 +123,12 @@ mod tests {
             metadata.insert(PAGE_TOKEN, value.parse().unwrap());
             metadata
         };
-        let token =
-            AuthToken { subject: "robot:ä".into(), expires: LogTime::NEVER, issued_index: 5 };
+        let token = AuthToken {
+            subject: "robot:ä".into(),
+            expires: LogTime::NEVER,
+            issued_index: 5,
+            created_by: None,
+        };
         let text = page_token(&[7; 32], &token);
         assert_eq!(
             start_position(&metadata(&text)).unwrap(),
@@ -139,7 +143,12 @@ mod tests {
     #[test]
     fn too_many_tokens_for_one_message_are_rejected() {
         let subject = format!("robot:{}", "x".repeat(1000));
-        let token = AuthToken { subject: subject.into(), expires: LogTime::NEVER, issued_index: 5 };
+        let token = AuthToken {
+            subject: subject.into(),
+            expires: LogTime::NEVER,
+            issued_index: 5,
+            created_by: None,
+        };
         let many = |count: usize| std::iter::repeat_n((&[7; 32], &token), count);
         let (fitting, next) = page(many(19_000), None).unwrap();
         assert_eq!((fitting.len(), next), (19_000, None));

@@ -1,5 +1,6 @@
 //! Connectors to external identity providers and directories.
 
+use muster_actors::session::ForgetUsersOf;
 use muster_base::net::error_reason::ErrorReason;
 use muster_base::secrets::data_key::DataKey;
 use muster_identity::validation::CheckedConnector;
@@ -11,9 +12,12 @@ use muster_pachyderm::identity_v2::{
     ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse,
 };
+use muster_proto::v1::{CountConnectorUsersRequest, CountConnectorUsersResponse};
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::level::Feature;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -146,8 +150,45 @@ impl IdentityService {
         self.admission.current_state(&call).await?;
         self.reject_if_set_by_environment("Delete")?;
         let id = request.into_inner().id;
-        self.server.identity.send(call, DeleteConnector { id }).await?;
+        let next = call.without_request_id();
+        self.server.identity.send(call, DeleteConnector { id: id.clone() }).await?;
+
+        // The connector is gone, so this is no failure of the request. The leader's sweep finishes the work.
+        if self.server.has_accounts_at(&id)
+            && let Err(error) = self.server.session.send(next, ForgetUsersOf(id)).await
+        {
+            tracing::warn!(%error, "could not sign out the users of a deleted connector, will retry");
+        }
         Ok(DeleteIdpConnectorResponse {})
+    }
+
+    pub(crate) async fn count_connector_users(
+        &self,
+        call: Call,
+        request: CountConnectorUsersRequest,
+    ) -> Result<Response<CountConnectorUsersResponse>, Status> {
+        let (state, caller) = self.admission.current_state(&call).await?;
+        if state.identity().connectors().get(&request.id).is_none() {
+            return Err(Status::not_found(ID_NOT_FOUND));
+        }
+
+        let counted = self.admission.search(&call, move |search| {
+            let own = state.people().find_person(caller.name()).unwrap_or_default();
+            let mut count = CountConnectorUsersResponse {
+                signs_out_remaining: !state.has(Feature::RemainingAccounts),
+                ..CountConnectorUsersResponse::default()
+            };
+            for account in search.scan(state.accounts().accounts_at(&request.id)) {
+                if state.people().has_other_account(account) {
+                    count.remaining += 1;
+                } else {
+                    count.leaving += 1;
+                    count.caller_leaves |= own.has_account(AccountRef::of_row(account));
+                }
+            }
+            count
+        });
+        Ok(Response::new(counted.await?))
     }
 
     fn reject_if_set_by_environment(&self, verb: &str) -> Result<(), Status> {

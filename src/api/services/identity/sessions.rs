@@ -6,12 +6,13 @@ use muster_proto::v1::{
     BrowserSession, ListSessionsRequest, ListSessionsResponse, ResetTotpRequest,
     RevokeSessionsRequest, RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
-use muster_replica::Call;
+use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
+use muster_state::rpcs::OTHERS_SESSIONS;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
@@ -24,10 +25,16 @@ impl IdentityService {
     pub(crate) async fn list_sessions(
         &self,
         call: Call,
-        request: ListSessionsRequest,
+        mut request: ListSessionsRequest,
     ) -> RpcResult<ListSessionsResponse> {
-        let (state, _) = self.admission.current_state(&call).await?;
+        let (state, caller) = self.admission.current_state(&call).await?;
         let now = self.server.now();
+        if let Err(denial) = state.check_access(Some(&call.caller), OTHERS_SESSIONS, now) {
+            if !request.user.is_empty() && !UserName::are_same(&request.user, caller.name()) {
+                return Err(CallError::Rejected(denial).into());
+            }
+            caller.name().clone_into(&mut request.user);
+        }
         let found = self.admission.search(&call, move |search| {
             let all = search.scan(state.identity().sign_ins().sessions.iter());
             let valid = all.filter(|it| it.id > request.after_id && now <= it.kept_until());
@@ -48,8 +55,24 @@ impl IdentityService {
         call: Call,
         request: RevokeSessionsRequest,
     ) -> RpcResult<RevokeSessionsResponse> {
-        self.admission.current_state(&call).await?;
-        let command = log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
+        let (state, caller) = self.admission.current_state(&call).await?;
+        let mut command =
+            log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
+
+        let mut call = call;
+        let may_end_all =
+            state.check_access(Some(&call.caller), OTHERS_SESSIONS, self.server.now()).is_ok();
+        if !may_end_all && ends_only_own(&state, &command, caller.name()) {
+            // The ID of an ended session could lead to a later session of that browser.
+            command
+                .ids
+                .retain(|id| state.identity().sign_ins().sessions.get(id, state.time()).is_some());
+            // As for a logout, the server sends the command, which needs a role.
+            call = Call {
+                origin: call.origin,
+                ..Call::internal(log::Internal::AuthServer, call.deadline)
+            };
+        }
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
         Ok(Response::new(RevokeSessionsResponse {
@@ -103,6 +126,15 @@ impl IdentityService {
         self.server.identity.send(call, log::UnlockPassword { ids, name }).await?;
         Ok(Response::new(UnlockPasswordResponse { had_wrong_passwords }))
     }
+}
+
+fn ends_only_own(state: &State, command: &log::EndSessions, caller: &str) -> bool {
+    let table = &state.identity().sign_ins().sessions;
+    let mut sessions = command.ids.iter().filter_map(|id| table.get(id, state.time()));
+    let is_own_name = UserName::is_user(caller) && UserName::are_same(&command.user, caller);
+    (command.user.is_empty() || is_own_name)
+        && sessions
+            .all(|session| UserName::are_same(&principal_of(session.person.as_ref()), caller))
 }
 
 fn session_message(session: &log::BrowserSession) -> BrowserSession {

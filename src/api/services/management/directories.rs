@@ -54,7 +54,7 @@ pub(super) async fn list(
     };
     if is_one && followed.is_empty() {
         return Err(Status::not_found(
-            "no connector with this ID has followDirectory or scimToken",
+            "no connector with this ID follows an LDAP directory or has a scimToken",
         ));
     }
 

@@ -9,17 +9,17 @@ use muster_proto::v1::{
     ReleaseFromLockResponse, UnlockUserRequest, UnlockUserResponse, UserLock,
 };
 use muster_replica::{Call, CallError};
-use muster_state::State;
 use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::management::locks::was_locked;
+use muster_state::{LogTime, State};
 use muster_views::shell::quote;
 use tonic::Status;
 
 use super::enrollment::token_message;
-use super::{ManagementService, View};
+use super::{ManagementService, View, review};
 use crate::repetition;
 
 const PAGE_MAX: usize = 500;
@@ -128,7 +128,7 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
 /// How far a managed cluster has applied and enforces the locks.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LockEnforcement {
-    /// The revision up to which the agent has applied the locks.
+    /// The revision up to which an agent has applied the locks. It never decreases.
     applied: u64,
     /// Whether the applied locks are in force now.
     is_enforcing: bool,
@@ -148,8 +148,8 @@ impl LockEnforcement {
         let silence = (health >= Health::Late && !has_failed_probe)
             .then(|| format!("the cluster is {}", health.name()));
         Some(LockEnforcement {
-            applied: conditions.applied_locks,
-            is_enforcing: failure.is_none(),
+            applied: view.state.management().clusters().report(id)?.locks,
+            is_enforcing: !view.state.agents().are_locks_bypassed(id, view.now),
             obstacle: failure.or(silence),
         })
     }
@@ -176,17 +176,20 @@ fn count(status: &mut LockStatus, state: LockState, clusters: u64) {
     }
 }
 
+/// The active or ended lock of a user.
+pub(super) fn find<'a>(view: &View<'a>, name: &str) -> Result<&'a log::UserLock, Status> {
+    let user = with_prefix(name);
+    check_user(&user).map_err(CallError::Rejected)?;
+    let locks = view.state.management().locks();
+    let lock = view.state.people().applying_lock(&user).or_else(|| locks.get(&user));
+    lock.filter(|lock| was_locked(lock)).ok_or_else(|| Status::not_found("this user has no lock"))
+}
+
 pub(super) fn describe(
     view: &View<'_>,
     request: &DescribeLockRequest,
 ) -> Result<DescribeLockResponse, Status> {
-    let user = with_prefix(&request.user);
-    check_user(&user).map_err(CallError::Rejected)?;
-    let locks = view.state.management().locks();
-    let lock = view.state.people().applying_lock(&user).or_else(|| locks.get(&user));
-    let Some(lock) = lock.filter(|lock| was_locked(lock)) else {
-        return Err(Status::not_found("this user has no lock"));
-    };
+    let lock = find(view, &request.user)?;
 
     let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();
@@ -202,13 +205,26 @@ pub(super) fn describe(
         let listed = by_state.entry(state).or_default();
         if listed.len() < LISTED_MAX {
             let reason = reason.unwrap_or_default();
-            listed.push(ClusterLock { id: id.to_owned(), state: state.into(), reason });
+            let confirmed_at = view
+                .state
+                .agents()
+                .lock_confirmed_at(id, lock.revision)
+                .and_then(LogTime::to_proto);
+            listed.push(ClusterLock {
+                id: id.to_owned(),
+                state: state.into(),
+                reason,
+                confirmed_at,
+            });
         }
     }
 
     Ok(DescribeLockResponse {
         status: Some(status),
         clusters: by_state.into_values().flatten().collect(),
+        ends_no_access: lock.has_no_match
+            && !lock.is_unlocked
+            && !review::has_used_cluster(view, &lock.user),
         time: view.now.to_proto(),
     })
 }

@@ -11,9 +11,11 @@ mod locks;
 mod names;
 mod plan;
 mod policies;
+mod remaining_access;
 mod review;
 mod rotation;
 mod samples;
+mod tokens;
 mod users;
 
 use muster_actors::context::ServerContext;
@@ -28,11 +30,13 @@ use muster_proto::v1::{
     GetOwnAccessResponse, ListAccessRequest, ListAccessResponse, ListDirectoriesRequest,
     ListDirectoriesResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
     ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
+    ListRemainingAccessRequest, ListRemainingAccessResponse, ListTokensRequest, ListTokensResponse,
     ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse, PlanRequest,
     PlanResponse, PolicyPlan, RefreshAccessRequest, RefreshAccessResponse, ReleaseFromLockRequest,
     ReleaseFromLockResponse, RemovePolicyRequest, RevokeEnrollmentTokenRequest,
-    RevokeEnrollmentTokenResponse, RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest,
-    UnlockUserRequest, UnlockUserResponse, management_server,
+    RevokeEnrollmentTokenResponse, RevokeTokenByIdRequest, RevokeTokenByIdResponse,
+    RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest,
+    UnlockUserResponse, management_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{Call, StateRead};
@@ -84,6 +88,7 @@ confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::c
 lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
 unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
 release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
+revoke_token_by_id(RevokeTokenByIdRequest) -> RevokeTokenByIdResponse: tokens::revoke;
 forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
 list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
 decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
@@ -108,6 +113,9 @@ list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensRespo
 describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
 list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
 list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
+list_remaining_access(ListRemainingAccessRequest) -> ListRemainingAccessResponse:
+    remaining_access::list;
+list_tokens(ListTokensRequest) -> ListTokensResponse: tokens::list;
 list_users(ListUsersRequest) -> ListUsersResponse: users::list;
 describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
 get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse:

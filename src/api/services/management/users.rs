@@ -177,8 +177,17 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
         .iter()
         .chain(&groups)
         .filter_map(|name| auth.effective_permissions(name, &Resource::Cluster).ok());
-    let roles: BTreeSet<&str> =
+    let mut roles: BTreeSet<&str> =
         permissions.flat_map(|granted| granted.roles).map(|role| role.name).collect();
+    // As in the access review, a locked user has no roles through groups.
+    if person.names.iter().any(|name| view.state.management().locks().is_locked(name)) {
+        let bindings =
+            auth.bindings().iter().filter(|(resource, _)| matches!(resource, Resource::Cluster));
+        let entries = bindings.flat_map(|(_, binding)| binding.iter());
+        let own = entries
+            .filter(|(holder, _)| person.names.iter().any(|name| name.as_str() == &***holder));
+        roles = own.flat_map(|(_, bound)| bound.iter()).map(|role| role.name).collect();
+    }
     let tokens = person.names.iter().flat_map(|name| {
         let own =
             auth.tokens().by_subject_prefix(name).filter(|(_, token)| *token.subject == **name);

@@ -7,6 +7,7 @@ use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, IdpConnector, ListIdpConnectorsRequest,
     UpdateIdpConnectorRequest,
 };
+use muster_proto::v1::CountConnectorUsersRequest;
 use muster_proto::v1::{CheckConnectorRequest, ListSessionsRequest};
 use muster_state::auth::user_name::UserName;
 use muster_state::limits;
@@ -131,7 +132,17 @@ impl Kind for Connector {
             }
         }
         let request = DeleteIdpConnectorRequest { id: name.to_owned() };
-        Ok(Some(Outcome::Change(Change::new(Request::DeleteConnector(request)))))
+        let mut change = Change::new(Request::DeleteConnector(request));
+        let count = CountConnectorUsersRequest { id: name.to_owned() };
+        let users =
+            server.call(server.provider().count_connector_users(count)).await.unwrap_or_default();
+        if users.leaving > 0 {
+            change.notes.push(format!(
+                "{} user(s) without another account lose their access",
+                users.leaving
+            ));
+        }
+        Ok(Some(Outcome::Change(change)))
     }
 }
 

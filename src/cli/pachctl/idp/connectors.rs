@@ -20,7 +20,6 @@ use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::if_implemented;
 use crate::pachctl::input;
-use crate::user::forget::warn_of_remaining_tokens;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -91,7 +90,6 @@ pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     let response = server.call(server.identity().delete_idp_connector(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
     server.confirm(&format!("Deleted the connector {id}"));
-    warn_of_remaining_tokens(server, &id).await;
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub(crate) enum Idp {
         #[command(flatten)]
         shown: Shown,
     },
-    /// Delete a connector.
+    /// Delete a connector. Its users lose their access, unless they have another account.
     DeleteConnector {
         /// ID of the connector.
         id: String,

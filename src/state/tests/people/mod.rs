@@ -67,6 +67,18 @@ fn only_a_token_that_the_user_can_hold_withdraws_the_clusters_key_and_only_once(
 }
 
 #[test]
+fn a_user_with_another_account_stays_signed_in_from_level_12() {
+    for (level, stays) in [(11, false), (12, true)] {
+        let mut site = Site::new(level);
+        site.enter(Login { connector: "other", ..Login::ldap("ann", "ann@x") }).unwrap();
+        let ann = site.enter(Login::ldap("ann", "ann@x")).unwrap();
+        site.run("connector-delete other");
+        site.run("accounts-forget other");
+        assert_eq!(site.groups_of(&ann).is_some(), stays, "level {level}");
+    }
+}
+
+#[test]
 fn the_users_of_a_deleted_connector_are_signed_out_but_not_locked() {
     let mut site = Site::new(level::NEWEST);
     let ann = site.enter(Login { connector: "other", ..Login::ldap("ann", "ann@x") }).unwrap();

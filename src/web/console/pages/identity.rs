@@ -8,7 +8,7 @@ use muster_proto::v1::provider_client::ProviderClient;
 use muster_proto::v1::{
     ListConnectorStatesRequest, ListSessionsRequest, ResetTotpRequest, RevokeSessionsRequest,
 };
-use muster_state::rpcs;
+use muster_state::rpcs::{self, Rpc};
 use muster_views::users::AFTER_TOTP_RESET;
 use tonic::Status;
 
@@ -135,10 +135,12 @@ async fn clients(context: &RequestContext) -> Result<Section, Status> {
 
 /// The sessions of a principal, or all sessions if it is empty.
 pub(super) async fn sessions(context: &RequestContext, user: String) -> Result<Section, Status> {
-    let title = "Browser sessions";
-    if !context.may(rpcs::PROVIDER_LIST_SESSIONS) {
-        return Ok(Section::needs_role(title, "clusterAdmin"));
+    let sees_all =
+        context.may(Rpc { access: rpcs::OTHERS_SESSIONS, ..rpcs::PROVIDER_LIST_SESSIONS });
+    if !sees_all && !user.is_empty() {
+        return Ok(Section::needs_role("Browser sessions", "clusterAdmin"));
     }
+    let title = if sees_all { "Browser sessions" } else { "Your browser sessions" };
 
     let after = context.get("after-session");
     let request = ListSessionsRequest { user, after_id: after.to_owned() };

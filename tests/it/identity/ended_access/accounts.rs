@@ -96,7 +96,7 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
     set_user(&provider, "4", "maiden@example.com", true);
     let dora = site.log_in(&mut Browser::default()).await;
     let token = site.exchange(&dora).await.unwrap();
-    site.admin.ok(&["user", "lock", "dora@example.com"]);
+    assert_eq!(site.admin.run(&["user", "lock", "dora@example.com"]).code, 7);
     for email in ["dora@example.com", "dora@home.example"] {
         set_user(&provider, "4", email, true);
         assert_refused(&site, "is locked").await;

@@ -1,6 +1,7 @@
 //! Access that was removed stays removed. Each credential is judged by using it.
 
 mod accounts;
+mod leaving;
 mod people;
 mod scim;
 mod site;

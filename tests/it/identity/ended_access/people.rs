@@ -66,7 +66,7 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
         json!([["debugger", "projectCreator"], 2, 2])
     );
 
-    assert_eq!(json("user lock anne")["lock"]["matched_nobody"], true);
+    assert!(site.admin.run(&["user", "lock", "anne"]).err.contains("matches nobody"));
     assert_eq!(json("user lock ann")["lock"]["matched_nobody"], false);
     assert!(json("user unlock ann")["lock"]["unlocked_at"].is_string());
     site.admin.ok(&["user", "lock", "ann@example.com"]);
@@ -82,9 +82,10 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
     assert_eq!([&accounts[0]["state"], &accounts[1]["state"]], ["locked", "active"]);
 
     let connector = accounts[0]["connector"].as_str().unwrap();
-    let warning = site.admin.run(&["idp", "delete-connector", connector]).err;
-    let (_, offered) = warning.split_once("run: muster ").unwrap();
-    json(&format!("{} -y", offered.trim()));
+    let unconfirmed = site.admin.run(&["connector", "delete", connector]);
+    assert!(unconfirmed.code == 2 && unconfirmed.out.contains("of 2 user(s)"), "{unconfirmed:?}");
+    who_am_i(&site.replicas.client(0), &token).await.unwrap();
+    assert_eq!(json(&format!("connector delete {connector} --yes"))["users_losing_access"], 2);
     who_am_i(&site.replicas.client(0), &token).await.unwrap_err();
     assert_eq!(json("user list")["accounts"], json!([]));
 }

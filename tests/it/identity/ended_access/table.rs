@@ -40,7 +40,7 @@ const TABLE: [(Way, &[&str], bool); 8] = [
     (Way::Nothing, ALL, true),
     (Way::Logout, AFTER_BROWSER, true),
     (Way::RevokeSession, AFTER_BROWSER, true),
-    (Way::DeleteConnector, AFTER_BROWSER, false),
+    (Way::DeleteConnector, &[], false),
     (Way::RevokeSessionsOfUser, AFTER_ALL_SESSIONS, false),
     (Way::RevokeUser, AFTER_ALL_SESSIONS, false),
     (Way::Lock, &[], false),

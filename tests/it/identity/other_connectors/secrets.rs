@@ -16,11 +16,15 @@ async fn failing_connectors_show_no_secrets() {
     let config = json!({
         "clientID": "muster", "clientSecret": SECRET, "baseURL": url, "issuer": url,
         "authorizationURL": url, "tokenURL": url, "userInfoURL": url,
-        "keystoneHost": url, "domain": "default", "keystoneUsername": "muster",
+        "keystoneHost": url, "keystoneUsername": "muster",
         "keystonePassword": SECRET, "allowAnyAccount": true, "groupPrefix": "",
     });
     let mut shown = Vec::new();
     for kind in ["keystone", "atlassian-crowd", "oidc", "oauth", "openshift"] {
+        let mut config = config.clone();
+        if kind == "keystone" {
+            config["domain"] = json!("default");
+        }
         create_connector(&replicas.client(0), kind, kind, &config.to_string()).await;
         let check = cli.run(&["connector", "check", kind]);
         assert_eq!(check.code, 1, "{check:?}");

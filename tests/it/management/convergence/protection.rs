@@ -32,12 +32,10 @@ struct Backups {
 
 impl World {
     fn is_confirmed(&self, user: &str) -> bool {
-        let lock = self.muster.management().locks().get(user).filter(|lock| !lock.is_unlocked);
-        lock.zip(self.muster.agents().conditions(ID, LogTime::from_micros(self.now))).is_some_and(
-            |(lock, conditions)| {
-                conditions.applied_locks >= lock.revision && conditions.lock_obstacle().is_none()
-            },
-        )
+        let is_locked =
+            self.muster.management().locks().get(user).is_some_and(|lock| !lock.is_unlocked);
+        let conditions = self.muster.agents().conditions(ID, LogTime::from_micros(self.now));
+        is_locked && conditions.is_some_and(|conditions| conditions.are_locks_applied())
     }
 
     fn can_work(&self, user: &str) -> bool {

@@ -122,6 +122,12 @@ fn facts_of(view: &View<'_>, scope: RoleScope<'_>) -> Option<AccessFacts> {
     }
 }
 
+/// Whether a cluster reports a login of the user, in whichever case.
+pub(super) fn has_used_cluster(view: &View<'_>, user: &str) -> bool {
+    let mut reports = view.members().filter_map(|(id, _)| facts_of(view, RoleScope::Cluster(id)));
+    reports.any(|facts| facts.members.iter().any(|it| UserName::are_same(&it.principal, user)))
+}
+
 /// Whether a policy, a role binding or a cluster names the principal, in whichever case.
 pub(super) fn is_named(view: &View<'_>, principal: &str) -> bool {
     let wanted = UserName::folded(principal);

@@ -13,6 +13,7 @@ use muster_state::LogTime;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, HOLDER_PREFIXES};
 use muster_state::auth::roles::ROLES;
 use muster_state::auth::user_name::UserName;
+use muster_state::management::locks::was_locked;
 use muster_state::management::policies::Policy;
 use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::review::{MUSTER, ReviewFinding};
@@ -170,6 +171,13 @@ impl RoleScope<'_> {
     }
 }
 
+/// Whether the user was signed out everywhere and has no account left, as after the deletion of a connector.
+/// The stored groups then give nothing, because a login would replace them.
+fn has_left(view: &View<'_>, user: &str) -> bool {
+    view.state.management().locks().get(user).is_some_and(was_locked)
+        && view.state.people().find_person(user).is_ok_and(|person| person.accounts.is_empty())
+}
+
 pub(super) struct ClusterAccess<'a> {
     view: &'a View<'a>,
     scope: RoleScope<'a>,
@@ -187,7 +195,8 @@ impl<'a> ClusterAccess<'a> {
         known: &'a KnownMembers<'a>,
     ) -> ClusterAccess<'a> {
         let mut members_by_group: BTreeMap<&str, BTreeMap<&str, Membership>> = BTreeMap::new();
-        if scope.uses_built_in_provider(view) {
+        let uses_built_in_provider = scope.uses_built_in_provider(view);
+        if uses_built_in_provider {
             for entry in facts.bindings.iter().flat_map(|resource| &resource.entries) {
                 let members = known.of(&entry.principal).iter();
                 let members = members.map(|user| (user.principal(), Membership::FromNextLogin));
@@ -195,6 +204,9 @@ impl<'a> ClusterAccess<'a> {
             }
         }
         for member in &facts.members {
+            if uses_built_in_provider && has_left(view, &member.principal) {
+                continue;
+            }
             for group in &member.groups {
                 members_by_group
                     .entry(group)
@@ -276,6 +288,10 @@ impl<'a> ClusterAccess<'a> {
         if UserName::is_user(entry.principal) {
             self.add_user(&mut row);
         }
+        // Only a login makes use of a membership, and it replaces the groups.
+        if row.locked_at.is_some() && !row.through.is_empty() {
+            return None;
+        }
         if let Some(robot) = self.robots.get(entry.principal) {
             self.add_robot(&mut row, robot);
         }
@@ -352,10 +368,15 @@ impl<'a> ClusterAccess<'a> {
             row.tokens_expire_at = Some(Timestamp { seconds: robot.last_expiry, nanos: 0 });
         }
 
-        // The agent needs one such token, but a second one belongs to somebody else.
-        let expected = u32::from(self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT);
-        if robot.tokens_without_expiry > expected {
+        // The agent needs one token, but a second one belongs to somebody else.
+        let is_agent = self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT;
+        if robot.tokens_without_expiry > u32::from(is_agent) {
             ReviewFinding::TokenWithoutExpiry.add_to(row);
+        }
+        let tokens =
+            robot.tokens_without_expiry.saturating_add(u32::from(row.tokens_expire_at.is_some()));
+        if is_agent && tokens > 1 {
+            ReviewFinding::SecondAgentToken.add_to(row);
         }
     }
 }

@@ -1,11 +1,13 @@
 //! The locked users, and which clusters have confirmed each lock.
 
 use muster_proto::v1::{
-    ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
+    ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse,
+    ListRemainingAccessRequest, LockState, LockStatus,
 };
 use muster_state::rpcs;
 use muster_views::management::{is_unmatched, lock_state};
 use muster_views::urgency;
+use muster_views::users::{LIST_INCOMPLETE, NOT_LISTED};
 use tonic::Status;
 
 use super::Style;
@@ -13,7 +15,7 @@ use super::lock_actions::LOCK_PATH;
 use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_access};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
-use crate::console::pages::section::{Cell, Filter, Section, column, optional};
+use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
 use crate::console::pages::status_card::StatusCard;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
@@ -227,8 +229,41 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let groups = groups(&status);
     page.status_cards = groups.iter().map(status_card).collect();
     let groups = groups.iter().filter(|group| group.clusters > 0);
-    page.sections = groups.map(|group| section(context, group, &found.clusters)).collect();
+    if lock.unlocked_at.is_none() {
+        page.sections.push(checklist(context, user).await?);
+    }
+    page.sections.extend(groups.map(|group| section(context, group, &found.clusters)));
     Ok(context.show(&page))
+}
+
+async fn checklist(context: &RequestContext, user: &str) -> Result<Section, Status> {
+    let title = "What remains";
+    if !context.may(rpcs::MANAGEMENT_LIST_REMAINING_ACCESS) {
+        return Ok(Section::needs_role(title, "accessViewer"));
+    }
+    let request = ListRemainingAccessRequest { user: user.to_owned() };
+    let found = api(context).list_remaining_access(request).await?.into_inner();
+
+    let rows = found.items.into_iter().map(|item| Row {
+        name: item.description,
+        cells: vec![
+            Cell::text(if item.cluster.is_empty() { "Muster" } else { item.cluster.as_str() }),
+            Cell::Text(item.command),
+        ],
+    });
+    let note = if found.complete {
+        NOT_LISTED.to_owned()
+    } else {
+        format!("{NOT_LISTED} {LIST_INCOMPLETE}")
+    };
+    Ok(Section {
+        title,
+        columns: vec![column("Access"), column("Run at"), column("Command")],
+        rows: rows.collect(),
+        empty: format!("Muster knows of no remaining role or robot token. {note}"),
+        summary: note,
+        ..Section::default()
+    })
 }
 
 fn status_card(group: &Group) -> StatusCard {
@@ -250,13 +285,20 @@ fn section(context: &RequestContext, group: &Group, all: &[ClusterLock]) -> Sect
     let summary = listed(clusters.clone().count(), group.clusters);
     let section = Section {
         title: group.badge.text,
-        columns: vec![column("Cluster"), column("State"), column("Action")],
+        columns: vec![column("Cluster"), column("State"), column("Confirmed at"), column("Action")],
         ..Section::default()
     };
     let after = format!("after-{}", i32::from(group.state));
-    let clusters = clusters.map(|cluster| (cluster.id.clone(), sentence(&cluster.reason)));
-    let section = section.paged(context, &after, clusters, |id, reason| {
-        vec![Cell::State(group.badge, reason), Cell::Action("Details", cluster_url(id))]
+    let clusters = clusters.map(|cluster| (cluster.id.clone(), cluster));
+    let section = section.paged(context, &after, clusters, |id, cluster| {
+        let time = cluster
+            .confirmed_at
+            .map_or_else(|| Cell::text(""), |time| Cell::Time(Time::exact(Some(time))));
+        vec![
+            Cell::State(group.badge, sentence(&cluster.reason)),
+            time,
+            Cell::Action("Details", cluster_url(id)),
+        ]
     });
     Section { summary, ..section }
 }

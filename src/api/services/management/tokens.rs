@@ -1,0 +1,122 @@
+//! Lists Muster's own tokens, and revokes one by its ID, which is the start of its digest.
+
+use std::collections::BTreeMap;
+
+use muster_log::RevokeToken;
+use muster_proto::v1::{
+    ListTokensRequest, ListTokensResponse, RevokeTokenByIdRequest, RevokeTokenByIdResponse,
+    TokenSummary,
+};
+use muster_replica::Call;
+use muster_state::State;
+use muster_state::auth::principal::ROOT;
+use muster_state::auth::tokens::AuthToken;
+use muster_state::auth::user_name::UserName;
+use muster_state::secret::Digest;
+use tonic::Status;
+
+use super::locks::with_prefix;
+use super::{ManagementService, View};
+use crate::repetition;
+
+const PAGE_MAX: usize = 5000;
+/// Two of a million tokens have the same ID with a probability of less than one in ten million.
+const ID_BYTES: usize = 8;
+
+/// A person may have chosen the root token, so a part of its digest would help to guess it.
+pub(super) fn id_of(digest: &Digest, token: &AuthToken) -> String {
+    if *token.subject == *ROOT {
+        return String::new();
+    }
+    hex::encode(digest.get(..ID_BYTES).unwrap_or_default())
+}
+
+/// Finds the creator also of the tokens from before feature level 12, as long as the audit log has them.
+pub(super) struct Creators<'a> {
+    by_log_index: BTreeMap<u64, &'a str>,
+}
+
+impl<'a> Creators<'a> {
+    pub(super) fn new(view: &View<'a>) -> Creators<'a> {
+        let records = view.search.scan(view.state.audit().iter());
+        let issues = records.filter(|it| it.rpc.ends_with("RobotToken") && it.refusal.is_empty());
+        Creators { by_log_index: issues.map(|it| (it.index, it.principal.as_str())).collect() }
+    }
+
+    /// Empty if the creator is not known.
+    pub(super) fn of<'t>(&'t self, token: &'t AuthToken) -> &'t str {
+        match token.created_by.as_deref() {
+            Some(creator) => creator,
+            None if UserName::is_user(&token.subject) => &token.subject,
+            None => self.by_log_index.get(&token.issued_index).copied().unwrap_or_default(),
+        }
+    }
+}
+
+pub(super) fn list(
+    view: &View<'_>,
+    request: &ListTokensRequest,
+) -> Result<ListTokensResponse, Status> {
+    let start = hex::decode(&request.page_token)
+        .map_err(|_| Status::invalid_argument("the page token is invalid"))?;
+    let [owner, creator] = [&request.owner, &request.created_by]
+        .map(|name| (!name.is_empty()).then(|| with_prefix(name)));
+    let admits =
+        |wanted: Option<&str>, name: &str| wanted.is_none_or(|it| UserName::are_same(it, name));
+    let creators = Creators::new(view);
+
+    let mut page =
+        ListTokensResponse { time: view.now.to_proto(), ..ListTokensResponse::default() };
+    for (digest, token) in view.search.scan(view.state.auth().tokens().iter_unrevoked()) {
+        let is_wanted = digest.as_slice() >= start.as_slice()
+            && !token.is_expired(view.now)
+            && admits(owner.as_deref(), &token.subject)
+            && admits(creator.as_deref(), creators.of(token));
+        if !is_wanted {
+            continue;
+        }
+        // A root token has no ID with which the next page could start.
+        let id = id_of(digest, token);
+        if page.tokens.len() >= PAGE_MAX && !id.is_empty() {
+            page.next_page_token = id;
+            break;
+        }
+        page.tokens.push(TokenSummary {
+            id,
+            owner: token.subject.to_string(),
+            created_by: creators.of(token).to_owned(),
+            expires_at: token.expires.to_proto(),
+        });
+    }
+    Ok(page)
+}
+
+pub(super) async fn revoke(
+    service: &ManagementService,
+    mut call: Call,
+    state: State,
+    request: RevokeTokenByIdRequest,
+) -> Result<RevokeTokenByIdResponse, Status> {
+    if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(response);
+    }
+    let Some(id) = hex::decode(request.id.trim()).ok().filter(|id| id.len() == ID_BYTES) else {
+        return Err(Status::invalid_argument("the ID of a token has 16 hexadecimal digits"));
+    };
+
+    let find = move |view: &View<'_>| {
+        let mut tokens = view.search.scan(view.state.auth().tokens().iter_unrevoked());
+        let found = tokens.find(|(digest, token)| {
+            digest.starts_with(&id) && *token.subject != *ROOT && !token.is_expired(view.now)
+        });
+        let (digest, token) =
+            found.ok_or_else(|| Status::not_found("no valid token has this ID"))?;
+        Ok((digest.to_vec(), token.subject.to_string()))
+    };
+    let (digest, owner) = service.search(&call, state, find).await?;
+
+    let response = RevokeTokenByIdResponse { owner };
+    let call = repetition::with_response(call, &response);
+    service.server.session.send(call, RevokeToken { token_digest: digest.into() }).await?;
+    Ok(response)
+}

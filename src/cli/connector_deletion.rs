@@ -1,0 +1,94 @@
+//! `muster connector delete`, which first says whose access ends.
+
+use clap::Args;
+use muster_pachyderm::identity_v2::DeleteIdpConnectorRequest;
+use muster_proto::v1::{CountConnectorUsersRequest, CountConnectorUsersResponse};
+use muster_text::escape::escape_line;
+use serde::Serialize;
+
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, request_failure};
+use crate::output::{self, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct Deletion {
+    /// ID of the connector.
+    id: String,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Serialize)]
+struct DeletionJson<'a> {
+    connector: &'a str,
+    dry_run: bool,
+    users_losing_access: u64,
+    users_with_another_account: u64,
+}
+
+impl Deletion {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let options = &self.options;
+        let server = options.remote.connect_for_plan(invocation).await?;
+        let users = count_users(&server, &self.id).await?;
+        let shown = plan_text(&self.id, users);
+        options.show_plan(&shown)?;
+
+        if !options.dry_run {
+            if users.leaving + users.remaining > 0 {
+                let current = Box::pin(count_users(&server, &self.id));
+                options
+                    .confirm("This will delete the connector", &shown, current, |it| *it == users)
+                    .await?;
+            }
+            let request = DeleteIdpConnectorRequest { id: self.id.clone() };
+            let response = server.call(server.identity().delete_idp_connector(request)).await;
+            response.map_err(|status| {
+                request_failure(&server, "cannot delete the connector at", &status)
+            })?;
+            server.confirm(&format!("Deleted the connector {}", self.id));
+        }
+
+        if options.remote.output == Format::Table {
+            return Ok(());
+        }
+        output::data(&output::json_text(DeletionJson {
+            connector: &self.id,
+            dry_run: options.dry_run,
+            users_losing_access: users.leaving,
+            users_with_another_account: users.remaining,
+        }))
+    }
+}
+
+async fn count_users(server: &Server, id: &str) -> Result<CountConnectorUsersResponse, Failure> {
+    let request = CountConnectorUsersRequest { id: id.to_owned() };
+    let response = server.call(server.provider().count_connector_users(request)).await;
+    response.map_err(|status| {
+        request_failure(server, "cannot delete the connector at", &status)
+            .next_step("muster connector list")
+    })
+}
+
+fn plan_text(id: &str, users: CountConnectorUsersResponse) -> String {
+    let CountConnectorUsersResponse { leaving, remaining, caller_leaves, signs_out_remaining } =
+        users;
+    let mut lines = vec![
+        "plan:".to_owned(),
+        format!("  delete the connector {}", escape_line(id)),
+        format!(
+            "  revoke the tokens of {leaving} user(s) without another account, at Muster and in managed clusters"
+        ),
+    ];
+    if remaining > 0 {
+        let effect = if signs_out_remaining { "must sign in again" } else { "stay signed in" };
+        lines.push(format!(
+            "  {remaining} user(s) with another account {effect}, and lose the groups from this one"
+        ));
+    }
+    if caller_leaves {
+        lines.push("  you lose your own access, and then need the root token".to_owned());
+    }
+    output::lines(lines)
+}
