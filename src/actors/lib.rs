@@ -39,7 +39,9 @@ pub mod license;
 pub mod management;
 pub mod monitor;
 pub mod notifier;
+mod orphaned_locks;
 pub mod session;
+mod unknown_clusters;
 
 use std::time::Duration;
 

@@ -4,17 +4,21 @@
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
-//! writing of renewals; on the leader, the end of policies.
+//! writing of renewals, and the search for unknown clusters; on the leader, the end of policies and
+//! the adoption of orphaned locks.
 //!
 //! After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
 //! the renewal of an unchanged report, so the renewals of a whole second join one batch.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
-use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
+use actix::{
+    Actor, AsyncContext as _, Context, Handler, Message, ResponseActFuture, ResponseFuture,
+    WrapFuture as _,
+};
 use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
@@ -29,6 +33,8 @@ use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
+const ADOPTION_INTERVAL: Duration = Duration::from_secs(2);
+const UNKNOWN_CLUSTERS_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
 const TIME_WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(5);
@@ -43,6 +49,8 @@ pub struct ManagementActor {
     /// The renewals of the current interval, by the ID of their cluster.
     renewals: BTreeMap<String, SyncRecord>,
     is_writing: bool,
+    /// See [`crate::orphaned_locks::adopt`].
+    adopted_locks: BTreeSet<String>,
 }
 
 accept_commands!(ManagementActor, muster_state::owner::Management);
@@ -68,6 +76,14 @@ struct Announce;
 #[rtype(result = "()")]
 struct RemoveEnded;
 
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct AdoptLocks;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct FindUnknownClusters;
+
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
         ManagementActor {
@@ -75,6 +91,7 @@ impl ManagementActor {
             waiting: VecDeque::new(),
             renewals: BTreeMap::new(),
             is_writing: false,
+            adopted_locks: BTreeSet::new(),
         }
     }
 
@@ -117,6 +134,20 @@ impl ReplicaActor for ManagementActor {
     const NAME: &'static str = "management";
 
     fn start_timers(&self, context: &mut Self::Context) {
+        self.server.management.every(
+            ADOPTION_INTERVAL,
+            On::Leader,
+            AdoptLocks,
+            self.server,
+            context,
+        );
+        self.server.management.every(
+            UNKNOWN_CLUSTERS_INTERVAL,
+            On::AllReplicas,
+            FindUnknownClusters,
+            self.server,
+            context,
+        );
         self.server.management.every(
             ANNOUNCE_INTERVAL,
             On::AllReplicas,
@@ -186,6 +217,24 @@ impl Handler<RemoveEnded> for ManagementActor {
                 tracing::warn!(?ended, %error, "cannot remove expired policies, will retry");
             }
         })
+    }
+}
+
+impl Handler<FindUnknownClusters> for ManagementActor {
+    type Result = ();
+
+    fn handle(&mut self, _: FindUnknownClusters, _: &mut Self::Context) {
+        crate::unknown_clusters::check(self.server);
+    }
+}
+
+impl Handler<AdoptLocks> for ManagementActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: AdoptLocks, _: &mut Self::Context) -> Self::Result {
+        let adoption =
+            crate::orphaned_locks::adopt(self.server, std::mem::take(&mut self.adopted_locks));
+        Box::pin(adoption.into_actor(self).map(|done, this, _| this.adopted_locks = done))
     }
 }
 

@@ -100,6 +100,12 @@ pub(super) async fn send_heartbeats(
                 Some(pause.max(interval / 2))
             }
             Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
+            // Retries would use up the rate limits that the repair needs.
+            Ok(HeartbeatOutcome::Failed(status))
+                if status.message().contains("with this secret") =>
+            {
+                Some(with_jitter(interval, random_fraction()))
+            }
             // `Err` means that the response could not be saved.
             Ok(HeartbeatOutcome::Failed(_)) | Err(_) => {
                 Some(retry_delay(interval, random_fraction()))

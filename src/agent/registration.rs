@@ -1,8 +1,7 @@
 //! Registers the agent's cluster with a license server.
 //!
 //! pachd may be registered under the same ID. Replacing its secret would get its heartbeats
-//! rejected, which disables its enterprise features. So the agent marks its secret as an *agent
-//! secret*, which the server keeps beside pachd's. Older servers keep only one secret for each ID.
+//! refused. So the agent marks its secret as an *agent secret*, which the server keeps beside pachd's.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -157,13 +157,26 @@ pub fn needs_data_key(state: &State) -> bool {
     check_data_key(state, None).is_err()
 }
 
-/// Optional changes to the state of a snapshot that is restored.
+/// The options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreChanges {
     /// See [`RestoreOptions::drop_tokens`].
     pub drop_tokens: bool,
     /// Sets the group's time to this machine's clock, even if the snapshot's time is later.
     pub reset_clock: bool,
+    /// Gives up the secrets that the data key does not decrypt.
+    pub lost_data_key: bool,
+}
+
+impl RestorableSnapshot {
+    /// See [`RestoreChanges::reset_clock`].
+    pub fn with_reset_clock(self) -> Result<RestorableSnapshot, RecoveryError> {
+        let state = self.state.with_clock_at(LogTime::from_micros(SystemClock.now().0));
+        let state = state.map_err(|_| {
+            RecoveryError::Inconsistent("the clock of the restored state cannot be reset")
+        })?;
+        Ok(RestorableSnapshot { meta: self.meta, state })
+    }
 }
 
 /// Creates a new group with one replica in `folder` from a snapshot.
@@ -172,33 +185,28 @@ pub fn restore(
     predecessor: Predecessor,
     folder: &Path,
     name: &str,
-    changes: RestoreChanges,
 ) -> Result<Identity, RecoveryError> {
-    let RestoreChanges { drop_tokens, reset_clock } = changes;
-    let RestorableSnapshot { meta, mut state } = verified;
-    if reset_clock {
-        state = state.with_clock_at(LogTime::from_micros(SystemClock.now().0)).map_err(|_| {
-            RecoveryError::Inconsistent("the clock of the restored state cannot be reset")
-        })?;
-    }
-    let cause = RestoreCause::Snapshot;
-    let log_end = LogEnd { index: meta.index, term: meta.term };
-    let new_group = prepare_new_group(&mut state, cause, name, predecessor, log_end, drop_tokens);
-    Ok(offline::create_group::<Machine>(folder, &new_group, state)?)
-}
-
-/// Like [`restore`] without its options, in the open folder of a starting replica.
-pub fn restore_in(
-    verified: RestorableSnapshot,
-    predecessor: Predecessor,
-    folder: &mut DataFolder,
-    name: &str,
-) -> Result<Identity, OfflineError> {
     let RestorableSnapshot { meta, mut state } = verified;
     let cause = RestoreCause::Snapshot;
     let log_end = LogEnd { index: meta.index, term: meta.term };
     let drop_tokens = false;
     let new_group = prepare_new_group(&mut state, cause, name, predecessor, log_end, drop_tokens);
+    Ok(offline::create_group::<Machine>(folder, &new_group, state)?)
+}
+
+/// Like [`restore`], in the open folder of a starting replica.
+pub fn restore_in(
+    verified: RestorableSnapshot,
+    predecessor: Predecessor,
+    folder: &mut DataFolder,
+    name: &str,
+    changes: RestoreChanges,
+) -> Result<Identity, OfflineError> {
+    let RestorableSnapshot { meta, mut state } = verified;
+    let cause = RestoreCause::Snapshot;
+    let log_end = LogEnd { index: meta.index, term: meta.term };
+    let new_group =
+        prepare_new_group(&mut state, cause, name, predecessor, log_end, changes.drop_tokens);
     offline::create_group_in::<Machine>(folder, &new_group, state)
 }
 
@@ -308,6 +316,10 @@ fn prepare_new_group(
 ) -> NewGroup {
     let now = SystemClock.now();
     let index = log_end.index.saturating_add(INDEX_MARGIN);
+    // The sessions in the snapshot of a migration are current.
+    if !predecessor.is_none() {
+        state.sign_out_users();
+    }
     state.restore(RestoreOptions { cause, index, now: LogTime::from_micros(now.0), drop_tokens });
     NewGroup {
         group: predecessor.successor(),

@@ -119,7 +119,7 @@ impl BackupKeys {
     }
 
     /// `None` without keys.
-    pub(super) fn encrypt(&self, content: &[u8]) -> Result<Option<Vec<u8>>, CipherError> {
+    pub fn encrypt(&self, content: &[u8]) -> Result<Option<Vec<u8>>, CipherError> {
         self.0.first().map(|key| encrypt(key, &entropy::bytes(), content)).transpose()
     }
 

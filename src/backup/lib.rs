@@ -1,8 +1,7 @@
 //! Backups: snapshot files in a folder or in a bucket, written on a schedule.
 //!
-//! The name of a scheduled backup depends only on the group and the scheduled time, and the store
-//! creates each name at most once. So the store decides which backups exist: a new leader continues
-//! where the previous one stopped, and of two replicas that write the same backup, one succeeds.
+//! A name has the group and the time of writing, and the store creates each name at most once. The
+//! store decides which backups exist, so a new leader continues where the previous one stopped.
 
 mod cloud;
 mod destination;

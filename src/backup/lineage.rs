@@ -11,7 +11,7 @@
 //! | 3 | a digest of the name of the restored backup |
 //! | 3 | random |
 //!
-//! Between a group's newest scheduled backup and its manual ones, the highest Raft log index wins, even if
+//! Between a group's newest scheduled backup and its other ones, the highest Raft log index wins, even if
 //! another backup has a later date.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,9 +49,13 @@ impl Predecessor {
         Predecessor { group, backup: Some(name) }
     }
 
+    pub(super) fn is_none(self) -> bool {
+        self.group == Predecessor::NONE.group
+    }
+
     pub(super) fn successor(self) -> GroupId {
         let random = u128::from_be_bytes(entropy::bytes());
-        if self.group == Predecessor::NONE.group {
+        if self.is_none() {
             return GroupId(random);
         }
         let generation = u64::from(generation(self.group).wrapping_add(1));
@@ -217,7 +221,7 @@ pub async fn most_advanced<F: Future<Output = Option<u64>>>(
     let mut ranked = Vec::new();
     for backup in &candidates {
         let index = match backup.name.kind {
-            BackupKind::Manual(index) => Some(index),
+            BackupKind::Manual(index) | BackupKind::Change(index) => Some(index),
             BackupKind::Scheduled if candidates.len() == 1 => None,
             BackupKind::Scheduled => read_index(backup.name).await,
         };
@@ -231,12 +235,12 @@ pub async fn most_advanced<F: Future<Output = Option<u64>>>(
 /// The backups of a group that may have its highest log index.
 fn most_advanced_candidates(group: u64, backups: &[StoredBackup]) -> Vec<&StoredBackup> {
     let group_backups = backups.iter().filter(|backup| backup.name.group == group);
-    let (scheduled, manual): (Vec<&StoredBackup>, Vec<&StoredBackup>) =
+    let (scheduled, indexed): (Vec<&StoredBackup>, Vec<&StoredBackup>) =
         group_backups.partition(|backup| backup.name.kind == BackupKind::Scheduled);
     let candidates = [
         scheduled.iter().copied().max_by_key(|backup| backup.name),
         scheduled.iter().copied().max_by_key(|backup| order(backup)),
-        manual.into_iter().max_by_key(|backup| (backup.name.kind, order(backup))),
+        indexed.into_iter().max_by_key(|backup| (backup.name.kind.index(), order(backup))),
     ];
     let mut candidates: Vec<&StoredBackup> = candidates.into_iter().flatten().collect();
     candidates.dedup_by_key(|backup| backup.name);

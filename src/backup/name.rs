@@ -16,12 +16,24 @@ pub enum BackupKind {
     Scheduled,
     /// By `muster backup run`, with the log index of its snapshot. Retention does not apply to it.
     Manual(u64),
+    /// After an administrative change, with the log index of its snapshot. The next ones replace it.
+    Change(u64),
+}
+
+impl BackupKind {
+    /// The log index of the snapshot, if the name has it.
+    pub fn index(self) -> Option<u64> {
+        match self {
+            BackupKind::Scheduled => None,
+            BackupKind::Manual(index) | BackupKind::Change(index) => Some(index),
+        }
+    }
 }
 
 /// Ordered by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupName {
-    /// The scheduled time, or the time of the request, in seconds since the Unix epoch.
+    /// When it was written, in seconds since the Unix epoch.
     pub seconds: i64,
     /// The first half of the group's ID.
     pub group: u64,
@@ -44,7 +56,11 @@ impl BackupName {
         let group = u64::from_str_radix(parts.next()?, 16).ok()?;
         let kind = match parts.next() {
             None => BackupKind::Scheduled,
-            Some(rest) => BackupKind::Manual(rest.strip_prefix("manual-")?.parse().ok()?),
+            Some(rest) => match rest.split_once('-')? {
+                ("manual", index) => BackupKind::Manual(index.parse().ok()?),
+                ("change", index) => BackupKind::Change(index.parse().ok()?),
+                _ => return None,
+            },
         };
         let name = BackupName { seconds: time.assume_utc().unix_timestamp(), group, kind };
         (name.to_string() == text).then_some(name)
@@ -63,6 +79,7 @@ impl fmt::Display for BackupName {
         match self.kind {
             BackupKind::Scheduled => f.write_str(".snap"),
             BackupKind::Manual(index) => write!(f, "-manual-{index}.snap"),
+            BackupKind::Change(index) => write!(f, "-change-{index}.snap"),
         }
     }
 }
@@ -85,6 +102,7 @@ mod tests {
         for (kind, text) in [
             (BackupKind::Scheduled, "muster-20300131T020000Z-00000000000000ab.snap"),
             (BackupKind::Manual(9), "muster-20300131T020000Z-00000000000000ab-manual-9.snap"),
+            (BackupKind::Change(9), "muster-20300131T020000Z-00000000000000ab-change-9.snap"),
         ] {
             let name = BackupName::new(group, 1_896_055_200, kind);
             assert_eq!(name.to_string(), text);

@@ -12,9 +12,6 @@ use muster_text::go_duration;
 use muster_base::calendar::CronExpression;
 use muster_base::calendar::Zone;
 
-/// Backups that were missed within this time, as during an election, are all written. After a longer
-/// outage only the last one is: they would have the same content and displace older backups.
-const CATCH_UP_SECONDS: i64 = 120;
 /// No zone sets its clocks back by more.
 const CLOCK_CHANGE_SECONDS_MAX: i64 = 3 * 3600;
 
@@ -115,12 +112,9 @@ impl Schedule {
         }
     }
 
-    /// The scheduled time of the backup to write at `now`, if any. `newest` is the scheduled time
-    /// of the newest existing backup.
-    pub fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
-        let Some(newest) = newest else { return self.up_to(now) };
-        let next = self.after(newest).filter(|next| *next <= now)?;
-        if now - next <= CATCH_UP_SECONDS { Some(next) } else { self.up_to(now) }
+    /// Whether a scheduled time has passed since the `newest` backup was written.
+    pub fn is_due(&self, newest: Option<i64>, now: i64) -> bool {
+        newest.is_none_or(|newest| self.after(newest).is_some_and(|next| next <= now))
     }
 }
 
@@ -135,19 +129,11 @@ mod tests {
     const TWO: i64 = 1_896_055_200;
 
     #[test]
-    fn the_last_missed_backup_is_due() {
+    fn a_backup_is_due_after_a_scheduled_time() {
         let daily: Schedule = "0 2 * * *".parse().unwrap();
-        assert_eq!(daily.due(None, TWO + 5), Some(TWO));
-        assert_eq!(daily.due(Some(TWO), TWO + DAY - 1), None);
-        assert_eq!(daily.due(Some(TWO), TWO + DAY), Some(TWO + DAY));
-        assert_eq!(daily.due(Some(TWO), TWO + 5 * DAY + 600), Some(TWO + 5 * DAY));
-    }
-
-    #[test]
-    fn all_backups_missed_during_an_election_are_due() {
-        let frequent: Schedule = "*/2 * * * * *".parse().unwrap();
-        assert_eq!(frequent.due(Some(TWO), TWO + 9), Some(TWO + 2));
-        assert_eq!(frequent.due(Some(TWO), TWO + 601), Some(TWO + 600));
+        assert!(daily.is_due(None, TWO + 5));
+        assert!(!daily.is_due(Some(TWO + 5), TWO + DAY - 1));
+        assert!(daily.is_due(Some(TWO + 5), TWO + DAY));
     }
 
     /// The backups, in UTC, of a leader that looks every 10 minutes during the hours after `start`.
@@ -156,9 +142,9 @@ mod tests {
         let start = DateTime::parse_from_rfc3339(&format!("{start}:00:00Z")).unwrap().timestamp();
         let (mut newest, mut times) = (schedule.up_to(start), Vec::new());
         for now in (start..=start + hours * 3600).step_by(600) {
-            if let Some(due) = schedule.due(newest, now) {
-                newest = Some(due);
-                times.push(format!("{:02}:{:02}", due % DAY / 3600, due % 3600 / 60));
+            if schedule.is_due(newest, now) {
+                newest = Some(now);
+                times.push(format!("{:02}:{:02}", now % DAY / 3600, now % 3600 / 60));
             }
             assert_eq!(schedule.up_to(now), newest, "a new leader must agree");
         }

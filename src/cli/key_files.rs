@@ -10,6 +10,14 @@ use muster_text::file_name;
 
 use crate::output::Failure;
 
+/// Where `muster init`, `create-secrets`, `muster install` and the chart put the backup key.
+const USUAL_BACKUP_KEY_FILES: [&str; 4] = [
+    "installation/keys/backup-key",
+    "muster-secrets/backup-key",
+    "/etc/muster/backup-key",
+    "/etc/muster/backup-keys/backup-key",
+];
+
 #[derive(Debug, Default, Args)]
 pub struct BackupKeyFiles {
     /// File with a key of encrypted backups. May be repeated: the first key encrypts, and all decrypt.
@@ -22,6 +30,18 @@ impl BackupKeyFiles {
     pub fn read(&self) -> Result<BackupKeys, Failure> {
         let files: Vec<PathBuf> = self.backup_key_file.iter().map(PathBuf::from).collect();
         BackupKeys::read(&files).map_err(Failure::new)
+    }
+
+    /// The given keys. Without any, the key with this ID, if it is in one of the usual places.
+    pub fn read_or_find(&self, id: &str) -> Result<BackupKeys, Failure> {
+        let given = self.read()?;
+        if given.id().is_some() {
+            return Ok(given);
+        }
+        let mut usual = USUAL_BACKUP_KEY_FILES
+            .iter()
+            .filter_map(|file| BackupKeys::read(&[PathBuf::from(file)]).ok());
+        Ok(usual.find(|keys| keys.id().as_deref() == Some(id)).unwrap_or(given))
     }
 }
 

@@ -455,8 +455,8 @@ settings! {
     ),
     BACKUP_SCHEDULE = single(
         "backup-schedule",
-        "CRON",
-        "",
+"CRON",
+"@hourly",
         "Times at which the leader writes a backup: a cron expression such as `0 2 * * *`, or an \
          interval such as `@every 6h`. Times are in UTC, unless the value starts with a time zone \
          such as `CRON_TZ=Europe/Berlin`.",
@@ -465,14 +465,14 @@ settings! {
         "backup-to",
         "DESTINATION",
         "",
-        "Destination of backups: a directory that all replicas share, `s3://BUCKET/PREFIX`, \
+        "Destination of backups, which turns them on: an existing directory that all replicas share, `s3://BUCKET/PREFIX`, \
          `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`, `GOOGLE_*` or `AZURE_*` \
          variables configure the access.",
     ),
     BACKUP_KEEP = single(
         "backup-keep",
-        "COUNT",
-        "30",
+"COUNT",
+"48",
         "Number of the newest scheduled backups to keep; 0 keeps all.",
     ),
     BACKUP_MAX_AGE = single(
@@ -484,15 +484,15 @@ settings! {
     ),
     BACKUP_KEEP_DAILY = single(
         "backup-keep-daily",
-        "COUNT",
-        "0",
+"COUNT",
+"14",
         "Number of days whose last backup is kept in addition, whatever its age. Only days with a \
          backup count.",
     ),
     BACKUP_KEEP_WEEKLY = single(
         "backup-keep-weekly",
-        "COUNT",
-        "0",
+"COUNT",
+"8",
         "Number of weeks, from Monday to Sunday, whose last backup is kept in addition, whatever \
          its age. Only weeks with a backup count.",
     ),
@@ -504,9 +504,9 @@ settings! {
     ),
     RESTORE = single(
         "restore",
-        "latest|NAME|none",
+        "latest|NAME|FILE|none",
         "",
-        "Backup from which a new group is created if the data directory is empty and no group \
+        "Backup or snapshot file from which a new group is created if the data directory is empty and no group \
          exists. With none, the group starts empty although there are backups.",
     ),
     RESTORE_FROM = single(
@@ -515,6 +515,21 @@ settings! {
         "",
         "Directory or bucket with the backup to restore, in the form of backup-to. [default: \
          backup-to]",
+    ),
+    DROP_TOKENS = switch(
+        "drop-tokens",
+        "Whether a restore deletes the tokens of robots and for enrollment. Otherwise they work again \
+         after `muster restore confirm`.",
+    ),
+    RESET_CLOCK = switch(
+        "reset-clock",
+        "Whether a restore sets the group's time to this machine's clock, after a wrong clock moved it \
+         ahead. Expired audit records are not restored.",
+    ),
+    LOST_DATA_KEY = switch(
+        "lost-data-key",
+        "Whether a restore continues although the data key does not decrypt the backup's secrets. The \
+         license and those secrets must then be set again.",
     ),
     DRILL = switch(
         "drill",

@@ -1,7 +1,9 @@
 use std::net::SocketAddr;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use muster_backup::disaster_recovery::RestoreChanges;
 use muster_backup::{BackupKeys, BackupName, BackupOptions, Destination};
 use muster_base::net::address::Address;
 use muster_base::net::rate_limits::{AddressRules, RateRules};
@@ -96,6 +98,7 @@ pub struct Config {
     pub restore: Option<RestoreChoice>,
     /// `restore-from`, or else `backup-to`. It is set if `restore` names a backup.
     pub restore_from: Option<Destination>,
+    pub restore_changes: RestoreChanges,
     pub request_timeout: Duration,
     pub max_staleness: Duration,
     pub connection_age: Duration,
@@ -117,10 +120,12 @@ pub struct Config {
 }
 
 /// What a new group starts with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreChoice {
     Latest,
     Named(BackupName),
+    /// A backup or a snapshot.
+    File(PathBuf),
     /// An empty state, even if there are backups.
     Nothing,
 }
@@ -157,12 +162,21 @@ impl Config {
         self.audit.file = None;
     }
 
+    /// Whether the server may create this folder for backups: only the one that `muster init` places beside
+    /// the data. Any other one that is missing may be a share that is not mounted.
+    pub fn owns_backup_folder(&self, folder: &Path) -> bool {
+        self.setup.is_some() && folder.parent() == self.data.parent()
+    }
+
+    /// Whether a new group starts from a backup or a snapshot.
+    pub fn restores(&self) -> bool {
+        self.restore.as_ref().is_some_and(|choice| *choice != RestoreChoice::Nothing)
+    }
+
     /// The secret with which this replica admits others without an operator. The initial members of a
     /// restored group have only their bootstrap token to recognize each other.
     pub fn admission_secret(&self) -> Option<&Secret> {
-        let restores =
-            matches!(self.restore, Some(RestoreChoice::Latest | RestoreChoice::Named(_)));
-        if restores && self.auto_join_token.is_none() {
+        if self.restores() && self.auto_join_token.is_none() {
             return self.bootstrap_token.as_ref();
         }
         self.auto_join_token.as_ref()

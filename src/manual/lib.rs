@@ -118,9 +118,7 @@ mod tests {
         load(muster_manual_files::FILES);
         let runbook = find("Undo a mistake").unwrap();
         for text in [runbook.to_html("/docs"), runbook.to_terminal("show")] {
-            assert!(
-                text.contains("muster restore confirm") && text.contains("Go back to a backup")
-            );
+            assert!(text.contains("muster backup create") && text.contains("Go back to a backup"));
             assert!(!text.contains("A majority was reverted") && !text.contains("<!--"), "{text}");
             assert!(!text.contains("do sleep 2"), "{text}");
         }

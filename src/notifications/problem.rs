@@ -30,7 +30,8 @@ const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Ch
      reports as failing.";
 const CHECK_AGENT: &str = "The cluster may be down. Check that its nodes, pachd and the agent are running, \
     and that the agent reaches Muster.";
-const REGISTER_AGAIN: &str = "Register the cluster again.";
+const REGISTER_AGAIN: &str =
+    "Run muster restore status, which prints how to register the cluster again.";
 const REPAIR_CLIENT: &str = "Give the agent a new enrollment token, which repairs the OIDC client of \
      the cluster. If you have enrolled the cluster by hand, repeat that.";
 const RESUME: &str = "Resume the cluster with pachctl enterprise unpause. If the pause is planned, \
@@ -71,7 +72,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Read the causes in the events of the cluster. If it was only silent, check its network and its expected interval."),
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If pachd is not restarting repeatedly, set the expected heartbeat \
          interval with muster cluster update --interval."),
-    (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
+    (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Run muster restore status, which prints the repair. If it lists nothing, find the other sender that uses this ID."),
     (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Run muster cluster describe, and fix the condition that it shows as failed."),
     (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Read the warning. Renew the certificate of the cluster or repair its proxy, or give the agent a valid token."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
@@ -91,8 +92,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::CertificateExpired, "MusterCertificateExpired", "certificate expired", RENEW_CERTIFICATE),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
-    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Run muster restore status, which lists the steps that are left, starting with the user \
-         locks that the restore has lost."),
+    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Run muster restore status, which lists the steps that are left."),
     (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Run muster receiver list to see the error, fix its cause, then run muster \
          receiver retry."),
 ];
@@ -315,7 +315,7 @@ mod tests {
         for (kind, subject, reason, advice) in [
             (Kind::ClusterLost, "a", "", "that it reaches Muster"),
             (Kind::ClusterLost, "a", "connection refused", "that pachd is running"),
-            (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
+            (Kind::ClusterMissing, "a", LOCKED_OUT, "register the cluster again"),
             (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
             (Kind::CertificateExpiring, "", "", "muster connector update"),
             (Kind::ReceiverFailing, "a", "HTTP status 500", "muster receiver list"),

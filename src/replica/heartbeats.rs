@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::{Beat, BeatOutcome, License, Rejection, RejectionKind, reply};
+use muster_state::secret::Digest;
 use muster_state::{State, fleet, limits, rejection};
 
 use super::CallError;
@@ -18,11 +19,10 @@ pub struct HeartbeatAck {
 pub type HeartbeatResult = Result<HeartbeatAck, CallError>;
 
 /// Rejects malformed heartbeats, so that they take no space in the log. Whether the cluster exists
-/// must not be decided here: `local` may lack its registration, most likely on a distant observer,
-/// and that rejection disables the cluster's enterprise features.
+/// must not be decided here: `local` may lack its registration, most likely on a distant observer.
 pub fn check_heartbeat_locally(beat: &Beat, local: &State) -> Result<(), CallError> {
     if mutant!(RejectFromLocalState) && local.fleet().get(&beat.id).is_none() {
-        return Err(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+        return Err(CallError::Rejected(rejection::new(RejectionKind::RegistrationEnded)));
     }
     limits::check_text("id", &beat.id, limits::TEXT_BYTES_MAX)
         .and_then(|()| fleet::attributes::check_heartbeat(beat))
@@ -43,7 +43,7 @@ pub fn heartbeat_results(
             return vec![Ok(HeartbeatAck { license: Arc::default() }); count];
         }
         Err(CallError::NotDone(_)) if mutant!(FatalWhenUnsure) => {
-            return fail_all(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+            return fail_all(CallError::Rejected(rejection::new(RejectionKind::RegistrationEnded)));
         }
         Err(error) => return fail_all(error),
     };
@@ -56,6 +56,19 @@ pub fn heartbeat_results(
     let outcomes =
         outcomes.map(|it| BeatOutcome::try_from(*it).unwrap_or(BeatOutcome::Unspecified));
     outcomes.map(|outcome| heartbeat_result(outcome, license.as_ref())).collect()
+}
+
+/// The error for the sender of a failed heartbeat. It takes the license away only if the log has refused
+/// the ID and secret, and `local` has a record of their deletion.
+pub fn error_for_sender(error: CallError, id: &str, secret: &Digest, local: &State) -> CallError {
+    let CallError::Rejected(refusal) = &error else { return error };
+    let kind = refusal.kind();
+    if !matches!(kind, RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined) {
+        return error;
+    }
+    let is_ended = local.is_registration_ended(id, secret);
+    let kind = if is_ended { RejectionKind::RegistrationEnded } else { kind };
+    CallError::Rejected(rejection::with_subject(kind, id))
 }
 
 fn heartbeat_result(outcome: BeatOutcome, license: Option<&Arc<License>>) -> HeartbeatResult {

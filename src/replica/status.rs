@@ -35,7 +35,7 @@ pub const TOKEN_EXPIRED: &str = "token expiration is in the past";
 const NOT_AUTHORIZED: &str = "not authorized to perform this operation";
 /// [M] A project or repo without a binding.
 const BINDING_ABSENT: &str = "no role binding exists for";
-/// [M] A heartbeat with an invalid ID or secret: the cluster deactivates its enterprise features.
+/// [M] The heartbeat of a deleted cluster: the cluster deactivates its enterprise features.
 const ID_OR_SECRET_INVALID: &str = "cluster ID or secret is not valid";
 /// [M] `AddCluster` with an existing ID.
 const ID_TAKEN: &str = "cluster ID is not unique";
@@ -253,6 +253,14 @@ fn rejection_status(rejection: &Rejection) -> Status {
             (Code::ResourceExhausted, format!("the maximum of {limit} clusters is registered"))
         }
         RejectionKind::IdOrSecretInvalid => (
+            Code::Unavailable,
+            format!(
+                "the license server has no registration for {} with this secret: an operator must register \
+                 it (`muster restore status` prints the command)",
+                id_without_spaces(subject)
+            ),
+        ),
+        RejectionKind::RegistrationEnded => (
             Code::Unimplemented,
             format!(
                 "got 0, want 1 for cluster id {}: rpc error: code = Unimplemented desc = \
@@ -517,7 +525,7 @@ mod tests {
         for kind in kinds() {
             let status = rejection_status(&rejection::with_subject(kind, "subject"));
             let expected: &[&str] = match kind {
-                RejectionKind::IdOrSecretInvalid => &[ID_OR_SECRET_INVALID],
+                RejectionKind::RegistrationEnded => &[ID_OR_SECRET_INVALID],
                 RejectionKind::ClusterIdTaken => &[ID_TAKEN],
                 RejectionKind::EnterpriseNotActivated => &[NOT_ENTERPRISE],
                 RejectionKind::AuthNotActivated => &[AUTH_NOT_ACTIVATED],
@@ -545,7 +553,7 @@ mod tests {
             RejectionKind::FieldInvalid,
             RejectionKind::TooMany,
             RejectionKind::EnrollmentOfOtherCluster,
-            RejectionKind::IdOrSecretInvalid,
+            RejectionKind::RegistrationEnded,
             RejectionKind::NotAuthorized,
             RejectionKind::GateClosed,
         ];
@@ -576,9 +584,9 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_secret_has_the_text_of_pachyderm() {
+    fn an_ended_registration_has_the_text_of_pachyderm() {
         let status =
-            rejection_status(&rejection::with_subject(RejectionKind::IdOrSecretInvalid, "a\"b\\"));
+            rejection_status(&rejection::with_subject(RejectionKind::RegistrationEnded, "a\"b\\"));
         assert_eq!(status.code(), Code::Unimplemented);
         assert_eq!(
             status.message(),

@@ -93,11 +93,11 @@ impl<'a> FirstStart<'a> {
         if folder.bootstrap_record().is_some() {
             return self.complete_bootstrap(folder).await;
         }
-        let starts_empty = match self.config.restore {
+        let starts_empty = match &self.config.restore {
             // The installation of `muster init` cannot tell its first start from the loss of its disk.
             None if self.config.setup.is_some() => false,
-            None => !self.finds_backups().await,
-            Some(choice) => choice == RestoreChoice::Nothing,
+            None => !self.may_have_backups().await,
+            Some(choice) => *choice == RestoreChoice::Nothing,
         };
         if starts_empty {
             return self.create(folder, Origin::Bootstrap).await;
@@ -144,10 +144,10 @@ impl<'a> FirstStart<'a> {
     }
 
     /// A destination that cannot be read does not prevent a first installation by hand.
-    async fn finds_backups(&self) -> bool {
+    async fn may_have_backups(&self) -> bool {
         let reason = match timeout(SEARCH_TIMEOUT, restore::require_no_backups(self.config)).await {
             Ok(Ok(())) => return false,
-            Ok(Err(RestoreError::HasBackups(_))) => return true,
+            Ok(Err(RestoreError::HasBackups(_) | RestoreError::MissingFolder(_))) => return true,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no response".to_owned(),
         };
@@ -186,7 +186,7 @@ impl<'a> FirstStart<'a> {
         }
 
         // Without `--restore`, the bootstrap itself waits for the peers that do not answer yet.
-        let Some(choice) = self.config.restore else {
+        let Some(choice) = &self.config.restore else {
             // The initial members may be only one region of a group that the others keep running.
             if self.config.auto_join.is_some()
                 && let Err(blocker) = empty_replica.require_no_contact().await
@@ -228,11 +228,14 @@ impl<'a> FirstStart<'a> {
         }
     }
 
-    async fn origin_of(&self, choice: RestoreChoice) -> Result<Origin, RestoreError> {
+    async fn origin_of(&self, choice: &RestoreChoice) -> Result<Origin, RestoreError> {
         let wanted = match choice {
             RestoreChoice::Nothing => return Ok(Origin::Alone),
             RestoreChoice::Latest => None,
-            RestoreChoice::Named(name) => Some(name),
+            RestoreChoice::Named(name) => Some(*name),
+            RestoreChoice::File(file) => {
+                return Ok(Origin::Backup(Box::new(restore::load_file(self.config, file).await?)));
+            }
         };
         let on_selected = |name| {
             if self.failure.is_none() {
@@ -261,7 +264,7 @@ impl<'a> FirstStart<'a> {
         folder: &mut DataFolder,
     ) -> Result<BootstrappedReplica, ServeError> {
         let is_alone = folder.bootstrap_record().is_some_and(|it| it.names().count() == 1);
-        if matches!(self.config.restore, Some(RestoreChoice::Latest | RestoreChoice::Named(_))) {
+        if self.config.restores() {
             tracing::warn!(
                 "ignoring --restore, an earlier start has begun to create a group: to restore, \
                  empty the data directories of all replicas"
@@ -298,7 +301,15 @@ impl<'a> FirstStart<'a> {
         let SelectedBackup { name, snapshot, predecessor } = *backup;
         self.ops.set_start_status(format!("restoring {name}"));
         let clusters = snapshot.state.fleet().len();
-        let restore = || disaster_recovery::restore_in(snapshot, predecessor, folder, &config.name);
+        let restore = || {
+            disaster_recovery::restore_in(
+                snapshot,
+                predecessor,
+                folder,
+                &config.name,
+                config.restore_changes,
+            )
+        };
         let group = block_in_place(restore)?.group;
         tracing::info!(%name, %group, clusters, "backup restored: muster restore status lists what is left to do");
         created(folder, config)

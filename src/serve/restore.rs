@@ -1,6 +1,7 @@
 //! What the first start reads from the backup locations: the backup to restore, or whether there are
 //! any.
 
+use std::path::Path;
 use std::time::Duration;
 
 use muster_backup::disaster_recovery::RestorableSnapshot;
@@ -19,6 +20,11 @@ const SETTING: &str = "--restore (Helm: restore.backup)";
 pub(crate) enum RestoreError {
     #[error("cannot list the backups in {location}: {reason}")]
     List { location: String, reason: String },
+    #[error(
+        "cannot list the backups in {0}: the directory does not exist: mount it, or create it if there \
+         are no backups"
+    )]
+    MissingFolder(String),
     #[error(
         "{0} has backups, so no empty group is created: set {SETTING} to latest, or to none for an \
          empty group"
@@ -49,9 +55,9 @@ pub(crate) enum RestoreError {
     )]
     Empty(BackupName),
     #[error("cannot restore {name}: {error}{}", older_backup_remedy(error))]
-    Load { name: BackupName, error: BackupError },
+    Load { name: String, error: BackupError },
     #[error("cannot restore {name}: {reason}")]
-    Unsuitable { name: BackupName, reason: String },
+    Unsuitable { name: String, reason: String },
 }
 
 fn older_backup_remedy(error: &BackupError) -> String {
@@ -68,6 +74,7 @@ impl RestoreError {
         matches!(
             self,
             Self::HasBackups(_)
+                | Self::MissingFolder(_)
                 | Self::List { .. }
                 | Self::Load { error: BackupError::Store(_), .. }
         )
@@ -80,7 +87,7 @@ impl RestoreError {
 
 /// A verified backup that fits the settings.
 pub(super) struct SelectedBackup {
-    pub(super) name: BackupName,
+    pub(super) name: String,
     pub(super) snapshot: RestorableSnapshot,
     pub(super) predecessor: Predecessor,
 }
@@ -113,10 +120,7 @@ async fn list(location: &Destination) -> Result<Vec<StoredBackup>, RestoreError>
 pub(super) async fn require_no_backups(config: &Config) -> Result<(), RestoreError> {
     for location in locations(config) {
         if may_be_unmounted(config, location) {
-            let reason =
-                "the directory does not exist: mount it, or create it if there are no backups";
-            let location = location.to_string();
-            return Err(RestoreError::List { location, reason: reason.to_owned() });
+            return Err(RestoreError::MissingFolder(location.to_string()));
         }
         if !list(location).await?.is_empty() {
             return Err(RestoreError::HasBackups(location.to_string()));
@@ -125,11 +129,9 @@ pub(super) async fn require_no_backups(config: &Config) -> Result<(), RestoreErr
     Ok(())
 }
 
-/// For a single server, `muster init` creates the folder, unless it lies beside the data.
 fn may_be_unmounted(config: &Config, location: &Destination) -> bool {
     let Destination::Folder(folder) = location else { return false };
-    let is_generated_single_server = config.setup.is_some() && config.auto_join.is_none();
-    is_generated_single_server && !folder.is_dir() && folder.parent() != config.data.parent()
+    !folder.exists() && !config.owns_backup_folder(folder)
 }
 
 /// Reads the backup with this name, or else the latest one. Calls `on_selected` before the download.
@@ -161,8 +163,8 @@ pub(super) async fn load(
             .map(|(_, location)| *location)
             .ok_or_else(|| RestoreError::NotFound { name, location: source.clone() })
     };
-    let read = |name| async move {
-        let failed = |error| RestoreError::Load { name, error };
+    let read = |name: BackupName| async move {
+        let failed = |error| RestoreError::Load { name: name.to_string(), error };
         let store = open(location_of(name)?).await.map_err(failed)?;
         store.with_keys(config.backup_keys.clone()).load(name).await.map_err(failed)
     };
@@ -190,23 +192,59 @@ pub(super) async fn load(
         check_latest(name, &snapshot)?;
     }
 
-    let undecryptable =
-        disaster_recovery::check_data_key(&snapshot.state, config.data_key.as_ref())
-            .map_err(|error| RestoreError::Unsuitable { name, reason: error.to_string() })?;
-    if undecryptable > 0 {
-        tracing::warn!(
-            secrets = undecryptable,
-            "some secrets of the backup are encrypted with another data key: add it as \
-             --previous-data-key-file"
-        );
-    }
     if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
         tracing::warn!(
             name = %ahead.name,
             "a backup is dated in the future: check the clocks of the replicas and of the storage"
         );
     }
-    Ok(SelectedBackup { name, snapshot, predecessor: Predecessor::backup(name, &backups) })
+    prepare(config, name.to_string(), snapshot, Predecessor::backup(name, &backups))
+}
+
+/// Reads a backup or a snapshot, which may be encrypted.
+pub(super) async fn load_file(
+    config: &Config,
+    file: &Path,
+) -> Result<SelectedBackup, RestoreError> {
+    let name = file.display().to_string();
+    let (file, keys) = (file.to_owned(), config.backup_keys.clone());
+    let loaded = supervisor::blocking(move || -> Result<RestorableSnapshot, BackupError> {
+        let content = std::fs::read(&file).map_err(BackupError::io("read the file"))?;
+        let content = keys.decrypt(content)?.into();
+        Ok(disaster_recovery::verify_bytes(&file.display().to_string(), &content)?)
+    });
+    let snapshot =
+        loaded.await.map_err(|error| RestoreError::Load { name: name.clone(), error })?;
+    let predecessor = Predecessor::group(snapshot.meta.group);
+    prepare(config, name, snapshot, predecessor)
+}
+
+/// Checks the data key, and resets the clock if the settings say so.
+fn prepare(
+    config: &Config,
+    name: String,
+    mut snapshot: RestorableSnapshot,
+    predecessor: Predecessor,
+) -> Result<SelectedBackup, RestoreError> {
+    let unsuitable = |reason| RestoreError::Unsuitable { name: name.clone(), reason };
+    match disaster_recovery::check_data_key(&snapshot.state, config.data_key.as_ref()) {
+        Ok(0) => (),
+        Ok(secrets) => tracing::warn!(
+            secrets,
+            "some secrets of the backup are encrypted with another data key: add it as \
+             --previous-data-key-file"
+        ),
+        Err(_) if config.restore_changes.lost_data_key => {
+            tracing::warn!("restoring without the data key: set the license and all secrets again");
+        }
+        Err(error) => {
+            return Err(unsuitable(format!("{error}; if it is lost, set --lost-data-key")));
+        }
+    }
+    if config.restore_changes.reset_clock {
+        snapshot = snapshot.with_reset_clock().map_err(|error| unsuitable(error.to_string()))?;
+    }
+    Ok(SelectedBackup { name, snapshot, predecessor })
 }
 
 fn select(
@@ -233,7 +271,7 @@ fn check_latest(name: BackupName, snapshot: &RestorableSnapshot) -> Result<(), R
     let group = snapshot.meta.group;
     if !name.belongs_to(group) {
         let reason = format!("the backup was renamed, and belongs to group {group}");
-        return Err(RestoreError::Unsuitable { name, reason });
+        return Err(RestoreError::Unsuitable { name: name.to_string(), reason });
     }
     if snapshot.is_empty() {
         return Err(RestoreError::Empty(name));

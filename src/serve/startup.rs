@@ -23,7 +23,7 @@ use muster_cluster::group::{
 };
 use muster_cluster::net::PeerTls;
 use muster_cluster::offline;
-use muster_config::{ApiTlsFiles, Config, ListenAddress, RestoreChoice};
+use muster_config::{ApiTlsFiles, Config, ListenAddress};
 use muster_identity::connectors::ConnectorOptions;
 use muster_identity::oidc_client::RelyingParty;
 use muster_replica::Machine;
@@ -244,8 +244,7 @@ pub(super) async fn start_or_join_group(
     folder: &mut DataFolder,
 ) -> Result<BootstrappedReplica, ServeError> {
     let config = start.config;
-    let wants_restore = config.restore.is_some_and(|it| it != RestoreChoice::Nothing);
-    if folder.identity().is_some() && wants_restore {
+    if folder.identity().is_some() && config.restores() {
         tracing::info!("ignoring --restore, the data directory already belongs to a group");
     }
     if let Some(started) = bootstrap::joined(folder) {

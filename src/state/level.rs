@@ -207,6 +207,8 @@ pub enum Feature {
     TokenCreators,
     /// A managed cluster has the times at which it has confirmed locks.
     LockConfirmations,
+    /// Every deleted cluster is kept, with the digests of its secrets.
+    EndedRegistrations,
 }
 
 impl Feature {
@@ -282,7 +284,10 @@ impl Feature {
             | Self::ConfirmedConditions
             | Self::RecordedRelapses
             | Self::ReportedUserAddresses => 11,
-            Self::RemainingAccounts | Self::TokenCreators | Self::LockConfirmations => 12,
+            Self::RemainingAccounts
+            | Self::TokenCreators
+            | Self::LockConfirmations
+            | Self::EndedRegistrations => 12,
         }
     }
 }

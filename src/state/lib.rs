@@ -10,7 +10,7 @@
 //! license enterprise quarantine auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
-//! registration idempotency restore clock_reset rehearsal comparison invariants
+//! registration unknown_clusters idempotency restore clock_reset rehearsal comparison invariants
 //! ```
 //!
 //! A command belongs to the last subject that it needs. Rules that several commands share borrow
@@ -59,6 +59,7 @@ pub mod selector;
 pub mod server_info;
 pub mod snapshot;
 pub mod texts;
+pub mod unknown_clusters;
 pub mod versions;
 
 use std::sync::Arc;

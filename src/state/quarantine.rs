@@ -1,14 +1,13 @@
 //! Quarantine after a restore.
 //!
-//! The previous group may have registered clusters or changed their secrets after the snapshot.
-//! Until an operator confirms the restore, heartbeats with an unknown ID or secret get a temporary
-//! error: *invalid ID or secret* would deactivate the cluster's enterprise features.
+//! It lasts until an operator confirms that this group is production. The previous group may have
+//! registered clusters or changed their secrets after the snapshot, so the quarantine lists the senders
+//! of heartbeats with an unknown ID or secret, and how each gets its secret.
 //!
 //! Snapshot records call such an unknown cluster a *stray*, and the heartbeats beyond the limit of
 //! the list *untold*.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::record::Kind;
@@ -17,9 +16,6 @@ use muster_log::{AgentKind, QuarantineRecord, RestoreCause, StrayRecord, StrayRe
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
-
-/// pachd sends one heartbeat per hour, and does not repeat one that has failed.
-const PACHD_INTERVAL: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, Default)]
 pub struct Quarantine {
@@ -70,11 +66,6 @@ impl Quarantine {
 
     pub(super) fn backup(&self) -> Option<LogTime> {
         self.active.as_ref()?.backup
-    }
-
-    /// Until when a running cluster may not have sent its first heartbeat since the restore.
-    pub fn clusters_expected_until(&self) -> Option<LogTime> {
-        Some(self.since()? + PACHD_INTERVAL)
     }
 
     /// The unknown clusters, ordered by ID.
@@ -130,8 +121,7 @@ impl Quarantine {
         true
     }
 
-    /// Removes a cluster whose heartbeat succeeds: it is registered again, and confirming the
-    /// restore does not deactivate it.
+    /// Removes a cluster whose heartbeat succeeds: it is registered again.
     pub(super) fn resolve(&mut self, id: &str) {
         if let Some(active) = &mut self.active
             && active.unknown_clusters.contains_key(id)

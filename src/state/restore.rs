@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use muster_log::{AuditRecord, ConfirmRestore, LostTime, Rejection, RestoreCause};
+use muster_log::{AuditRecord, ConfirmRestore, EnrollmentToken, LostTime, Rejection, RestoreCause};
 use muster_pachyderm::auth_v2::Permission;
 
 use crate::access::AccessRule;
-use crate::auth::principal::Principal;
+use crate::auth::principal::{self, Principal};
+use crate::auth::tokens::AuthToken;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
@@ -27,8 +28,8 @@ pub struct RestoreOptions {
     /// First log index of the new group; greater than the state's own.
     pub index: u64,
     pub now: LogTime,
-    /// Delete all tokens except root's. Otherwise tokens that were revoked after the snapshot are
-    /// valid again.
+    /// Delete all tokens except root's. Otherwise those of robots and for enrollment work again
+    /// after the confirmation.
     pub drop_tokens: bool,
 }
 
@@ -50,6 +51,31 @@ impl State {
         self.agent_handler().record_discarded_time(backup);
         let stored_backup = self.has(Feature::RestoreChecklist).then_some(backup);
         self.quarantine.start(options.cause, self.time, stored_backup);
+    }
+
+    /// Ends all sessions, for the first state of a new group: the restore may have lost their revocation.
+    pub fn sign_out_users(&mut self) {
+        self.auth.delete_user_sessions();
+        self.identity.delete_sessions();
+    }
+
+    /// The time of the unconfirmed restore that suspends older tokens. A rollback suspends none, because
+    /// any agent can claim one.
+    fn suspension_start(&self) -> Option<LogTime> {
+        self.quarantine.since().filter(|_| self.quarantine.cause() != Some(RestoreCause::Rollback))
+    }
+
+    /// Whether a robot's token is older than an unconfirmed restore, which may have lost its revocation.
+    /// The API refuses it, so that this holds at every feature level.
+    pub fn is_token_suspended(&self, token: &AuthToken) -> bool {
+        self.suspension_start().is_some()
+            && token.subject.starts_with(principal::ROBOT_PREFIX)
+            && self.index.saturating_sub(token.issued_index) >= INDEX_MARGIN
+    }
+
+    /// Like [`State::is_token_suspended`].
+    pub fn is_enrollment_token_suspended(&self, token: &EnrollmentToken) -> bool {
+        self.suspension_start().is_some_and(|start| token.created() < start)
     }
 
     /// The time after which an unconfirmed restore has lost all changes, if it is known.
@@ -86,7 +112,7 @@ fn is_change_of_data(record: &AuditRecord) -> bool {
     !record.peer.is_empty() && !about_replicas.iter().any(|service| record.rpc.starts_with(service))
 }
 
-/// Ends the quarantine: from now on, heartbeats with an unknown ID or secret are rejected.
+/// Ends the quarantine: this group is production.
 impl ReplicatedCommand for ConfirmRestore {
     type Owner = owner::License;
     type Reply = ();

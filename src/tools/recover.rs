@@ -80,7 +80,6 @@ impl ForceNewGroup {
         self.confirm(&chosen)?;
 
         let old_group = chosen.summary().identity.group;
-        let path = chosen.summary().path.clone();
         let identity = disaster_recovery::force_new_group(chosen)
             .map_err(|error| recovery_failure("cannot create a new group", &error))?;
 
@@ -88,13 +87,9 @@ impl ForceNewGroup {
             || {
                 format!(
                     "created {}, the first replica of group {}, epoch {}; group {old_group} is \
-                     abandoned\nstart it: muster serve --data {} --name {}\nthen run muster \
+                     abandoned\nstart the replica as usual, with its settings\nthen run muster \
                      restore status, and join the other replicas with empty data directories\n",
-                    identity.name,
-                    identity.group,
-                    identity.lineage.epoch,
-                    path.display(),
-                    identity.name
+                    identity.name, identity.group, identity.lineage.epoch,
                 )
             },
             || RecoveredJson {

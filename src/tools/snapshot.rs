@@ -1,4 +1,4 @@
-//! `muster snapshot …`: saves, verifies and restores snapshots.
+//! `muster snapshot …`: saves and verifies snapshots.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read as _, Seek as _, Write as _};
@@ -6,17 +6,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use muster_backup::disaster_recovery::{
-    CheckedSnapshot, RecoveryError, RestorableSnapshot, RestoreChanges,
-};
-use muster_backup::lineage::Predecessor;
+use muster_backup::disaster_recovery::CheckedSnapshot;
 use muster_backup::{BackupKeys, CipherError, disaster_recovery};
 use muster_base::runtime::clock;
 use muster_cli::client::connect::Invocation;
 use muster_cli::client::remote::{Format, Remote, request_failure};
 use muster_cli::format::go_format;
 use muster_cli::format::table::properties;
-use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
+use muster_cli::key_files::BackupKeyFiles;
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
@@ -27,9 +24,10 @@ use muster_state::State;
 use serde::Serialize;
 use tonic::Status;
 
+use super::backup::keys_for_writing;
 use super::recover;
 
-/// Save, verify and restore snapshots of the whole state.
+/// Save and verify snapshots of the whole state.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Snapshot {
     /// Verify the checksums of a snapshot file and print its metadata.
@@ -37,12 +35,8 @@ pub(crate) enum Snapshot {
     /// Verify a snapshot file and its content: load the state, check its invariants and print its
     /// hash.
     Verify(Inspect),
-    /// Create the data directory of the first replica of a new group from a snapshot. The other
-    /// replicas join with empty data directories. Until `muster restore confirm`, unknown clusters
-    /// have to retry their heartbeats instead of being rejected.
-    Restore(Restore),
     /// Save a snapshot of a replica's current state. With `FILE`, or `-` for standard output, it is
-    /// downloaded and verified. Without, it stays on the replica's host, and its path is printed.
+    /// downloaded, verified, and encrypted if the server encrypts its backups. Without, it stays on the replica's host, and its path is printed.
     Save(Save),
 }
 
@@ -62,52 +56,15 @@ pub(crate) struct Save {
     /// File to create; it must not exist yet. `-` is standard output.
     file: Option<PathBuf>,
     #[command(flatten)]
-    remote: Remote,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Restore {
-    /// Snapshot or backup file.
-    file: PathBuf,
-    #[command(flatten)]
     keys: BackupKeyFiles,
     #[command(flatten)]
-    target: RestoreTarget,
-}
-
-// Not a doc comment: clap would print it as the description of the command. The new replica.
-#[derive(Debug, Args)]
-pub(crate) struct RestoreTarget {
-    /// Data directory to create; it must not exist, or never have belonged to a group.
-    #[arg(long, value_name = "DIR")]
-    data: PathBuf,
-    /// Name of the replica.
-    #[arg(long, value_name = "NAME", default_value = "muster")]
-    name: String,
-    /// Delete all tokens except the root token. Otherwise tokens that were revoked after the
-    /// snapshot become valid again.
-    #[arg(long)]
-    drop_tokens: bool,
-    /// Set the group's time to this machine's clock, after a wrong clock moved it ahead. Users have
-    /// to log in again; expired audit records are not restored.
-    #[arg(long)]
-    reset_clock: bool,
-    #[command(flatten)]
-    data_key: DataKeyFiles,
-    /// Output format.
-    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
-    output: Format,
+    remote: Remote,
 }
 
 pub(crate) async fn run(command: Snapshot, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Snapshot::Inspect(command) => command.run(),
         Snapshot::Verify(command) => command.verify(),
-        Snapshot::Restore(command) => {
-            let verified = verify(&command.file, &command.keys, |verified| verified)?;
-            let predecessor = Predecessor::group(verified.meta.group);
-            command.target.restore(verified, predecessor)
-        }
         Snapshot::Save(command) => command.run(invocation).await,
     }
 }
@@ -133,6 +90,7 @@ impl Save {
             return Err(cannot_write().cause("the file exists already"));
         }
 
+        let keys = keys_for_writing(&self.keys, &server).await?;
         let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
         let mut chunks = response.map_err(failed)?;
         let draft = match file.parent() {
@@ -143,12 +101,17 @@ impl Save {
             _ => tempfile::NamedTempFile::new_in("."),
         };
         let mut draft = draft.map_err(|error| cannot_write().caused_by(&error))?;
+        let mut content = Vec::new();
         while let Some(chunk) = chunks.message().await.map_err(failed)? {
-            draft.write_all(&chunk.content).map_err(|error| cannot_write().caused_by(&error))?;
+            content.extend_from_slice(&chunk.content);
         }
+        let encrypted = keys.encrypt(&content).map_err(|error| cannot_write().caused_by(&error))?;
+        draft
+            .write_all(&encrypted.unwrap_or(content))
+            .map_err(|error| cannot_write().caused_by(&error))?;
 
         // The draft is verified before it gets its name, so that no incomplete file has that name.
-        let verified = verify(draft.path(), &BackupKeyFiles::default(), CheckedSnapshot::of)?;
+        let verified = verify(draft.path(), &self.keys)?;
         warn_if_newer("the snapshot", &verified);
         if is_stdout {
             let mut out = io::stdout().lock();
@@ -179,7 +142,7 @@ impl Inspect {
     }
 
     fn verify(self) -> Result<(), Failure> {
-        let verified = verify(&self.file, &self.keys, CheckedSnapshot::of)?;
+        let verified = verify(&self.file, &self.keys)?;
         warn_if_newer("the snapshot", &verified);
         output::data(&format_verified(&verified, self.output))
     }
@@ -189,12 +152,10 @@ impl Inspect {
 fn decrypt(file: &Path, keys: &BackupKeyFiles) -> Result<Option<Bytes>, Failure> {
     let mut start = [0; 16];
     let read = File::open(file).and_then(|mut file| file.read_exact(&mut start));
-    if read.is_err() || BackupKeys::id_in(&start).is_none() {
-        return Ok(None);
-    }
+    let Some(id) = BackupKeys::id_in(&start).filter(|_| read.is_ok()) else { return Ok(None) };
     let failure = || Failure::new(format!("cannot verify {}", file.display()));
     let encrypted = fs::read(file).map_err(|error| failure().caused_by(&error))?;
-    let content = keys.read()?.decrypt(encrypted).map_err(|error| {
+    let content = keys.read_or_find(&id)?.decrypt(encrypted).map_err(|error| {
         let exit =
             if matches!(error, CipherError::Damaged(_)) { Exit::Damaged } else { Exit::Failed };
         failure().caused_by(&error).exit(exit)
@@ -214,19 +175,14 @@ fn inspect_decrypted(file: &Path, content: &Bytes) -> Result<SnapshotInfo, Snaps
     Ok(found)
 }
 
-/// `accept` decides which results of the verification are enough for the command.
-fn verify<T>(
-    file: &Path,
-    keys: &BackupKeyFiles,
-    accept: fn(Result<RestorableSnapshot, RecoveryError>) -> Result<T, RecoveryError>,
-) -> Result<T, Failure> {
+fn verify(file: &Path, keys: &BackupKeyFiles) -> Result<CheckedSnapshot, Failure> {
     let _progress = Progress::start("verifying the snapshot");
     let verified = match decrypt(file, keys)? {
         Some(content) => disaster_recovery::verify_bytes(&file.display().to_string(), &content),
         None => disaster_recovery::verify(file),
     };
     let what = format!("cannot verify {}", file.display());
-    accept(verified).map_err(|error| recover::recovery_failure(&what, &error))
+    CheckedSnapshot::of(verified).map_err(|error| recover::recovery_failure(&what, &error))
 }
 
 /// A nightly backup must not fail because the server was upgraded before the command line.
@@ -235,75 +191,6 @@ pub(crate) fn warn_if_newer(name: &str, checked: &CheckedSnapshot) {
         output::write_stderr_line(&format!(
             "warning: only the checksums of {name} were verified, because {reason}"
         ));
-    }
-}
-
-#[derive(Serialize)]
-struct RestoredJson<'a> {
-    group: String,
-    replica: String,
-    name: &'a str,
-    from_group: String,
-    from_index: u64,
-}
-
-impl RestoreTarget {
-    fn check_data_key(&self, state: &State) -> Result<(), Failure> {
-        let Some(key) = self.data_key.read()? else { return Ok(()) };
-        let undecryptable = disaster_recovery::check_data_key(state, Some(&key))
-            .map_err(|error| Failure::new("nothing was restored").caused_by(&error))?;
-        if undecryptable > 0 {
-            output::write_stderr_line(&format!(
-                "warning: {undecryptable} secrets are encrypted with another data key: start the \
-                 replicas with that key as --previous-data-key-file, or set these secrets again"
-            ));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn restore(
-        self,
-        verified: RestorableSnapshot,
-        predecessor: Predecessor,
-    ) -> Result<(), Failure> {
-        self.check_data_key(&verified.state)?;
-
-        let old_group = verified.meta.group;
-        let index = verified.meta.index;
-        let progress = Progress::start("writing the data directory");
-        let identity = disaster_recovery::restore(
-            verified,
-            predecessor,
-            &self.data,
-            &self.name,
-            RestoreChanges { drop_tokens: self.drop_tokens, reset_clock: self.reset_clock },
-        )
-        .map_err(|error| {
-            let what = format!("cannot restore into {}", self.data.display());
-            recover::recovery_failure(&what, &error)
-        })?;
-        drop(progress);
-
-        self.output.print(
-            || {
-                format!(
-                    "created {}, the first replica of group {}, from index {index} of group \
-                     {old_group}\nstart it: muster serve --data {} --name {}\nthen run muster \
-                     restore status, and join the other replicas with empty data directories\n",
-                    identity.name,
-                    identity.group,
-                    self.data.display(),
-                    identity.name,
-                )
-            },
-            || RestoredJson {
-                group: identity.group.to_string(),
-                replica: identity.replica.to_string(),
-                name: &identity.name,
-                from_group: old_group.to_string(),
-                from_index: index,
-            },
-        )
     }
 }
 

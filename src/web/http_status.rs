@@ -10,10 +10,11 @@ use muster_state::audit::rejection_name;
 use tonic::{Code, Status};
 
 /// The rejections whose code would give a wrong status.
-const REJECTIONS: [(Kind, StatusCode); 17] = [
+const REJECTIONS: [(Kind, StatusCode); 18] = [
     (Kind::TokenExpiryPast, StatusCode::BAD_REQUEST),
     (Kind::TokenExpired, StatusCode::UNAUTHORIZED),
     (Kind::IdOrSecretInvalid, StatusCode::UNAUTHORIZED),
+    (Kind::RegistrationEnded, StatusCode::UNAUTHORIZED),
     (Kind::LoginUnknown, StatusCode::UNAUTHORIZED),
     (Kind::LoginFailed, StatusCode::UNAUTHORIZED),
     (Kind::GateClosed, StatusCode::FORBIDDEN),

@@ -215,7 +215,7 @@ class Release:
         return set(re.findall(r"muster-\d{4}\S+", listing))
 
     def end_quarantine(self):
-        command = self.command("restore", "confirm")
+        command = self.command("restore", "confirm", "--yes")
         until("the end of the quarantine", lambda: self.attempt(*command).returncode == 0)
 
     def channel(self, host, address):

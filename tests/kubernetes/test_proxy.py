@@ -66,5 +66,5 @@ def test_take_over_the_proxy(release):
     discovery = until("the identity provider", lambda: get(443, "/dex/.well-known/openid-configuration"))
     assert discovery["issuer"] == "https://es.example/dex"
     assert get(80, "/console") == "https://es.example/console"
-    with release.channel("es.example", f"{address}:443") as channel, pytest.raises(grpc.RpcError, match="is not valid"):
+    with release.channel("es.example", f"{address}:443") as channel, pytest.raises(grpc.RpcError, match="this secret"):
         channel.unary_unary("/license_v2.API/Heartbeat")(encode({1: "unknown", 2: "secret", 3: "2.11.6"}), timeout=30)

@@ -139,13 +139,17 @@ check_clusters() {
   ! grep 'not valid' ./*.heartbeats
 }
 
-# Undoes "Go back to a backup" with the backup of its first step, which lacks the policy.
-go_forward_again() {
-  local name present
-  present=$(last_backup)
+# The steps of "Restore a group" for a group that still runs.
+go_back_to() {
+  local name
   for name in a b c; do
     ssh "$name.example" 'sudo systemctl stop muster && sudo rm -r /var/lib/muster' || return
   done
-  install_bundles --restore "$present" && wait_for_voters || return
-  muster policy list -o json >policies.json && ! grep readers policies.json && muster restore confirm --yes
+  install_bundles --restore "$1" && wait_for_voters && muster restore confirm --yes
+}
+
+# Undoes "Go back to a backup" with the backup of its first step, which lacks the policy.
+go_forward_again() {
+  go_back_to "$(last_backup)" || return
+  muster policy list -o json >policies.json && ! grep readers policies.json
 }

@@ -93,8 +93,8 @@ def walk(group, es):
     refused(lambda: walk.next().add_cluster("pach-1", MEMBER), UNIMPLEMENTED, "cluster ID is not unique")
     refused(
         lambda: walk.next().beat("pach-1", "wrong", "2.11.6"),
-        UNIMPLEMENTED,
-        "cluster ID or secret is not valid",
+        grpc.StatusCode.UNAVAILABLE,
+        "with this secret",
     )
 
     leader = group.leader()

@@ -1,17 +1,22 @@
-//! BEA-1: a heartbeat that is not known to be committed is neither acknowledged nor rejected with
-//! the error that deactivates a cluster. BEA-2: a replica does not give that error from its own
-//! state.
+//! BEA-1: a heartbeat that is not known to be committed is neither acknowledged nor refused, and the log
+//! alone takes no license away. BEA-2: a replica takes one away only after the log has refused the
+//! heartbeat, and only if it has a record that the cluster was deleted.
 
 use bytes::Bytes;
 use muster_log::command::Kind;
 use muster_log::{BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, reply};
 use muster_replica::CallError;
-use muster_replica::heartbeats::{check_heartbeat_locally, heartbeat_results};
-use muster_state::State;
+use muster_replica::heartbeats::{check_heartbeat_locally, error_for_sender, heartbeat_results};
+use muster_state::secret::Digest;
+use muster_state::{State, rejection};
 use prost::Message as _;
 
 use super::{Violation, require};
 use crate::load::clients::OperationKind;
+
+fn is_final(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(no) if no.kind() == RejectionKind::RegistrationEnded)
+}
 
 fn heartbeats_in(command: &Bytes) -> Option<RecordHeartbeats> {
     match Command::decode(command.clone()).ok()?.kind? {
@@ -23,11 +28,16 @@ fn heartbeats_in(command: &Bytes) -> Option<RecordHeartbeats> {
 /// Checks what production would reject before the heartbeats in `command` are proposed.
 pub(crate) fn check_local_rejections(command: &Bytes, local: &State) -> Result<(), Violation> {
     for beat in heartbeats_in(command).unwrap_or_default().beats {
-        let is_fatal = matches!(
-            check_heartbeat_locally(&beat, local),
-            Err(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid
-        );
+        let is_fatal = check_heartbeat_locally(&beat, local).is_err_and(|error| is_final(&error));
         require(!is_fatal, "BEA-2", || format!("{} is rejected from a local state", beat.id))?;
+
+        // Whatever the log has refused, no state may take a license away without a deletion.
+        let secret = Digest::try_from(beat.secret_digest.as_ref()).unwrap_or_default();
+        let refusal = CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid));
+        let is_deleted = local.fleet().get(&beat.id).is_none()
+            && local.fleet().deleted().iter().any(|it| *it.id == *beat.id);
+        let is_fatal = is_final(&error_for_sender(refusal, &beat.id, &secret, local));
+        require(is_deleted || !is_fatal, "BEA-2", || format!("{} was not deleted", beat.id))?;
     }
     Ok(())
 }
@@ -60,7 +70,7 @@ pub(crate) fn check_heartbeat_responses(
             Err(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
                 logged == Some(BeatOutcome::IdOrSecretInvalid.into())
             }
-            Err(_) => true,
+            Err(error) => !is_final(error),
         };
         require(is_correct, "BEA-1", || {
             format!("heartbeat {number} received {response:?}, but the log contains {logged:?}")

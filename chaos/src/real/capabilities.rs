@@ -33,7 +33,7 @@ pub(super) enum Capability {
     DiskLimit,
     /// Wrong wall clocks (libfaketime).
     Clock,
-    /// The command `snapshot restore`.
+    /// The commands for snapshots.
     Restore,
     /// A group that is large enough for membership changes.
     MembershipChange,
@@ -73,8 +73,8 @@ impl Capabilities {
         let absent = || "libfaketime is not installed: chaos/real/install".to_owned();
         needs(Capability::Clock, library.as_ref().map(drop).ok_or_else(absent));
 
-        let restore = run_program(&[&path_text(binary), "snapshot", "restore", "--help"]).map(drop);
-        let absent = |_| "the binary does not support `snapshot restore`".to_owned();
+        let restore = run_program(&[&path_text(binary), "snapshot", "verify", "--help"]).map(drop);
+        let absent = |_| "the binary does not support `snapshot verify`".to_owned();
         needs(Capability::Restore, restore.map_err(absent));
 
         let fits = matches!(stage.initial_replicas, 3 | 5);

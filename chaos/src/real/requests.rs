@@ -166,6 +166,7 @@ pub(super) fn classify_error(operation: &ClientOperation, status: &Status) -> At
         Code::Unimplemented if says("cluster ID or secret is not valid") => {
             Some(ResultCode::Invalid)
         }
+        Code::Unavailable if says("with this secret") => Some(ResultCode::Invalid),
         Code::NotFound if says("no cluster is registered") => Some(ResultCode::Unknown),
         Code::Unauthenticated if operation.op == Op::Who => Some(ResultCode::Unknown),
         Code::Unknown if says("cannot overwrite existing token") => Some(ResultCode::Taken),

@@ -44,8 +44,7 @@ pub(super) async fn check_restore(replicas: &Replicas, at: usize) -> Result<(), 
     let muster = path_text(replicas.binary());
     let data = folder.join("data");
     say(&[&muster, "snapshot", "verify", &path_text(&file)])?;
-    say(&[&muster, "snapshot", "restore", &path_text(&file), "--data", &path_text(&data)])?;
-    let again = save_from_new_group(&muster, &data, &[]).await?;
+    let again = save_from_new_group(&muster, &data, &["--restore", &path_text(&file)]).await?;
 
     let mut saved = read_records(&file)?;
     let mut restored = read_records(Path::new(&again))?;

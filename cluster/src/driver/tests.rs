@@ -373,6 +373,7 @@ async fn a_failed_snapshot_does_not_stop_the_replica() {
     // This also waits for the snapshot that follows the first rise of the formats.
     party.group(me).save_snapshot().await.unwrap();
     std::fs::remove_dir_all(&snapshots).unwrap();
+    write(&party.group(me), "tick").await;
     let refused = party.group(me).save_snapshot().await.unwrap_err();
     assert_eq!(refused, SaveError::NotWritten);
     write(&party.group(me), "tick").await;

@@ -269,25 +269,25 @@ outboundProxy:
   exceptions: ""
 
 backup:
-  # A cron expression, or an interval such as `@every 6h`.
-  schedule: ""
+  # A cron expression, or an interval such as `@every 6h`. Backups are written only if `to` is set.
+  schedule: "@hourly"
   # Of the schedule, such as Europe/Berlin. Default: UTC.
   timeZone: ""
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the folder at which existingClaim is mounted. While
   # there are backups, replicas with empty volumes do not create an empty group.
   to: ""
-  # The newest backups to keep; 0 keeps all. Default: 30.
+  # The newest backups to keep; 0 keeps all. Default: 48.
   keep: null
   # A duration, such as 30d.
   maxAge: ""
   # Also keep the last backup of so many days and weeks.
-  keepDaily: 0
-  keepWeekly: 0
+  keepDaily: 14
+  keepWeekly: 8
   # A PersistentVolumeClaim with ReadWriteMany.
   existingClaim: ""
   encryption:
-    # Encrypt whole backups, and decrypt them for a restore.
-    enabled: false
+    # Encrypt whole backups, and decrypt them for a restore. create-secrets makes the key.
+    enabled: true
     # Has backup-key. Default: fullnameOverride with -backup.
     existingSecret: ""
     # That Secret also has previous-backup-key, which decrypts older backups.
@@ -313,12 +313,19 @@ backup:
 
 # It has an effect only if the volumes of all replicas are empty.
 restore:
-  # latest, the name of a backup, or none for an empty group although there are backups.
+  # latest, the name of a backup, the absolute path of a backup or snapshot file, such as one in the folder of `from`,
+  # or none for an empty group although there are backups.
   backup: ""
   # In the form of backup.to, which is the default.
   from: ""
   # A PersistentVolumeClaim that all pods mount read-only at the folder of `from`: ReadOnlyMany or ReadWriteMany.
   existingClaim: ""
+  # Delete the tokens of robots and for enrollment.
+  dropTokens: false
+  # Set the group's time back to the clock.
+  resetClock: false
+  # Restore although the data key does not decrypt the secrets of the backup.
+  lostDataKey: false
 
 # Further settings of `muster serve`, such as `log-level: debug`. They take precedence. The grace period of the pods
 # follows shutdown-wait, which is 2m with several regions.

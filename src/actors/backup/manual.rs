@@ -1,7 +1,6 @@
 //! A backup that an operator has asked for. It leaves the schedule and the retention alone.
 
-use muster_backup::{BackupError, BackupName, BackupOptions, BackupStore, StoredBackup};
-use muster_base::runtime::supervisor;
+use muster_backup::{BackupError, BackupName, BackupOptions, StoredBackup};
 
 use super::share;
 use crate::context::ServerContext;
@@ -12,9 +11,7 @@ pub async fn write(
     options: &'static BackupOptions,
 ) -> Result<StoredBackup, BackupError> {
     let destination = &options.destination;
-    share::check_is_mounted(server, destination).await?;
-    let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
-    let store = store.with_keys(server.config.backup_keys.clone());
+    let store = share::open(server, destination).await?;
 
     let saved = server.replica.group().save_snapshot().await;
     let (meta, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;

@@ -1,5 +1,5 @@
 //! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
-//! ones. It runs only if a schedule is set.
+//! ones. It also writes one after each administrative change. It runs only if a destination is set.
 //!
 //! Messages: [`BackUpSoon`].
 //! Timers: the checks whether a backup is due, and whether the newest one exists. A former leader
@@ -8,10 +8,11 @@
 //! The *destination*, or *store*, is the folder or bucket with the backups. A backup's name contains
 //! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
 //!
-//! A new leader writes all backups missed in the last 2 minutes, and after a longer outage only the most
-//! recent one. A backup that fails its verification is renamed to `NAME.damaged` and written again. If the
+//! A new leader writes one backup for all that were missed.
+//! A backup that fails its verification is renamed to `NAME.damaged` and written again. If the
 //! newest backup has neither a license nor clusters, the first of either causes another backup.
 
+mod changes;
 pub mod manual;
 mod presence;
 mod rollback;
@@ -26,13 +27,13 @@ use muster_backup::{
     BackupError, BackupKind, BackupName, BackupOptions, BackupStore, StoredBackup, whole_seconds,
 };
 use muster_base::runtime::backoff::Backoff;
-use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
 use muster_replica::health::{Check, HealthProblem, ProblemKind, lacks_majority};
 use muster_state::State;
 use tokio::time::{Instant, timeout};
 
+use self::changes::Changes;
 use self::presence::{CheckPresence, Presence};
 use super::ENTRY_TIMEOUT;
 use super::monitor::{BackupFailed, BackupWritten};
@@ -62,6 +63,7 @@ pub struct BackupActor {
     backups: Backups,
     store_status: StoreStatus,
     presence: Presence,
+    changes: Changes,
     /// A backup from this time or a later one is wanted, whatever the schedule says; 0 = none.
     wanted_since: i64,
     /// `None` unless the last attempt has failed.
@@ -80,6 +82,8 @@ struct Retry {
 struct StoreStatus {
     /// The last backup that this replica has verified.
     verified: Option<VerifiedBackup>,
+    /// The highest log index of the backups that this replica has verified.
+    saved_index: u64,
     /// The backups that this process has written, or has compared with the log.
     compared: BTreeSet<BackupName>,
     /// Whether this replica has logged that expired backups are protected, which is a lasting state.
@@ -88,10 +92,18 @@ struct StoreStatus {
     deletion_failure_logged_at: Option<Instant>,
 }
 
+impl StoreStatus {
+    fn note_verified(&mut self, backup: VerifiedBackup) {
+        self.verified = Some(backup);
+        self.saved_index = self.saved_index.max(backup.index);
+    }
+}
+
 /// A backup that was read back and loaded.
 #[derive(Clone, Copy)]
 struct VerifiedBackup {
     stored: StoredBackup,
+    index: u64,
     /// It has neither a license nor a cluster.
     is_empty: bool,
     /// See [`State::may_be_copy`].
@@ -175,7 +187,9 @@ impl Handler<BackUpIfDue> for BackupActor {
             set_due_gauge(Some(backups.now()));
             return Box::pin(actix::fut::ready(()));
         }
-        if !self.check_due() {
+        backups.server.reader.with_local(|state| self.changes.read(state));
+        let due_change = self.changes.due(self.store_status.saved_index, Instant::now());
+        if !self.check_due(due_change) {
             self.retry = None;
             return Box::pin(actix::fut::ready(()));
         }
@@ -187,7 +201,7 @@ impl Handler<BackUpIfDue> for BackupActor {
         let attempt = async move {
             let attempt = timeout(
                 ATTEMPT_TIMEOUT,
-                Box::pin(backups.back_up(&mut store_status, wanted_since)),
+                Box::pin(backups.back_up(&mut store_status, wanted_since, due_change)),
             );
             (backups.server.stopping.run_until_cancelled(attempt).await, store_status)
         };
@@ -215,6 +229,7 @@ impl BackupActor {
             backups: Backups { server, options },
             store_status: StoreStatus::default(),
             presence: Presence::new(),
+            changes: Changes::default(),
             wanted_since: 0,
             retry: None,
         }
@@ -222,7 +237,7 @@ impl BackupActor {
 
     /// Whether this replica must attempt a backup. If not, the result of `Check::Backups` is also
     /// reset: a follower without an incident has no result, and any other replica reports success.
-    fn check_due(&self) -> bool {
+    fn check_due(&self, due_change: Option<u64>) -> bool {
         let replica = &self.backups.server.replica;
         // After a restart the check has no result, but an open incident still shows the failure.
         let has_failed = replica
@@ -232,7 +247,7 @@ impl BackupActor {
         let is_current = verified.is_some_and(|newest| {
             self.backups.due_after(Some(newest.stored), verified, self.wanted_since).is_none()
         });
-        let is_due = has_failed || (replica.is_leader() && !is_current);
+        let is_due = has_failed || (replica.is_leader() && (!is_current || due_change.is_some()));
 
         if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
             // If this replica were elected, its old success would end the previous leader's incident.
@@ -267,21 +282,15 @@ impl Backups {
     ) -> Option<i64> {
         let now = self.now();
         let schedule = &self.options.schedule;
-        let Some(StoredBackup { name, .. }) = newest else { return schedule.due(None, now) };
+        let Some(StoredBackup { name, .. }) = newest else { return Some(now) };
 
-        if name.seconds < wanted_since {
-            return Some(wanted_since.max(now));
-        }
-        if let Some(scheduled) = schedule.due(Some(name.seconds), now) {
-            return Some(scheduled);
-        }
-
-        if let Some(verified) = verified.filter(|it| it.stored.name == name)
-            && self.server.reader.with_local(|state| verified.is_misleading(state))
-        {
-            return Some(now.max(name.seconds + 1));
-        }
-        None
+        let is_misleading = verified
+            .filter(|it| it.stored.name == name)
+            .is_some_and(|it| self.server.reader.with_local(|state| it.is_misleading(state)));
+        let is_due = name.seconds < wanted_since
+            || schedule.is_due(Some(name.seconds), now)
+            || is_misleading;
+        is_due.then(|| now.max(name.seconds + 1))
     }
 
     /// Writes the backup that is due, if any.
@@ -289,6 +298,7 @@ impl Backups {
         &self,
         store_status: &mut StoreStatus,
         wanted_since: i64,
+        due_change: Option<u64>,
     ) -> Result<(), BackupError> {
         let (store, mut backups) = self.open().await?;
         // This must come first, because a rollback suspends the retention.
@@ -306,9 +316,9 @@ impl Backups {
             && store_status.verified.is_none_or(|verified| verified.stored.name != name)
         {
             match self.verify(&store, name, written).await {
-                Ok(verified) => store_status.verified = Some(verified),
+                Ok(verified) => store_status.note_verified(verified),
                 Err(error) => {
-                    replacement = self.replacement_time(name, &error);
+                    replacement = self.replacement_time(&backups, &error);
                     let due = self.due_after(newest, None, wanted_since);
                     if due.is_none() && replacement.is_none() {
                         return Err(error);
@@ -326,7 +336,12 @@ impl Backups {
             let verified = self.write(&store, name).await?;
             backups.push(verified.stored);
             store_status.compared.insert(name);
-            store_status.verified = Some(verified);
+            store_status.note_verified(verified);
+        }
+        if due_change.is_some_and(|index| index > store_status.saved_index) {
+            let name = self.back_up_changes(&store).await?;
+            store_status.compared.insert(name);
+            store_status.saved_index = name.kind.index().unwrap_or_default();
         }
         self.delete_expired(&store, &backups, store_status).await;
         Ok(())
@@ -337,9 +352,7 @@ impl Backups {
     async fn open(&self) -> Result<(BackupStore, Vec<StoredBackup>), BackupError> {
         let destination = &self.options.destination;
         let mut opening = Box::pin(async {
-            share::check_is_mounted(self.server, destination).await?;
-            let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
-            let store = store.with_keys(self.server.config.backup_keys.clone());
+            let store = share::open(self.server, destination).await?;
             let backups = self.own_backups(&store).await?;
             Ok((store, backups))
         });
@@ -353,16 +366,16 @@ impl Backups {
         opening.await
     }
 
-    /// If an unusable backup was not renamed, its name is taken. Returns the time for the name of
-    /// its replacement, which is one second later. A replacement is not replaced, so that a faulty
-    /// destination does not fill up.
-    fn replacement_time(&self, name: BackupName, error: &BackupError) -> Option<i64> {
+    /// The time for the name of a backup that replaces the last one of `backups`, if that is unusable and
+    /// was not renamed. A replacement is not replaced, so that a faulty destination does not fill up.
+    fn replacement_time(&self, backups: &[StoredBackup], error: &BackupError) -> Option<i64> {
         // `verify` renames only damaged backups, and a missing key is no damage.
         let is_undecryptable = matches!(error, BackupError::Cipher(_)) && !error.is_damage();
-        let keeps_name = is_undecryptable || matches!(error, BackupError::NotRenamed { .. });
-        // An original has a scheduled time in its name.
-        let is_original = self.options.schedule.up_to(name.seconds) == Some(name.seconds);
-        (keeps_name && is_original).then_some(name.seconds + 1)
+        let stays = is_undecryptable || matches!(error, BackupError::NotRenamed { .. });
+        let mut times = backups.iter().rev().map(|backup| backup.name.seconds);
+        let last = times.next()?;
+        let is_original = self.options.schedule.is_due(times.next(), last);
+        (stays && is_original).then(|| self.now().max(last + 1))
     }
 
     /// The scheduled backups of this group, oldest first. Those far in the future were written with a
@@ -384,7 +397,7 @@ impl Backups {
         name: BackupName,
     ) -> Result<VerifiedBackup, BackupError> {
         let started = Instant::now();
-        let content = self.snapshot().await?;
+        let (_, content) = self.snapshot().await?;
         let is_new = store.write(name, content.into()).await?;
         let written = self.server.replica.time();
         let verified = self.verify(store, name, written).await?;
@@ -401,13 +414,13 @@ impl Backups {
         Ok(verified)
     }
 
-    /// A snapshot with all acknowledged writes, also if this replica is no longer the leader.
-    async fn snapshot(&self) -> Result<Vec<u8>, BackupError> {
+    /// The index and content of a snapshot with all acknowledged writes, also if this replica is no longer the leader.
+    async fn snapshot(&self) -> Result<(u64, Vec<u8>), BackupError> {
         let confirmed = self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await;
         confirmed.map_err(|error| BackupError::Snapshot(error.to_string()))?;
         let saved = self.server.replica.group().save_snapshot().await;
-        let (_, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
-        tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))
+        let (meta, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        Ok((meta.index, tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))?))
     }
 
     /// Verifies the newest backup and updates the metrics. A damaged one is renamed, so that the next
@@ -419,8 +432,9 @@ impl Backups {
         written: Timestamp,
     ) -> Result<VerifiedBackup, BackupError> {
         let loaded = store.load_with_size(name).await;
-        let facts = loaded.map(|(it, bytes)| (it.is_empty(), it.state.may_be_copy(), bytes));
-        let (is_empty, may_be_copy, bytes) = match facts {
+        let facts =
+            loaded.map(|(it, bytes)| (it.meta.index, it.is_empty(), it.state.may_be_copy(), bytes));
+        let (index, is_empty, may_be_copy, bytes) = match facts {
             Ok(facts) => facts,
             Err(error) if error.is_damage() => {
                 store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
@@ -435,7 +449,12 @@ impl Backups {
             .set(Duration::from_micros(written.0));
         metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
         set_due_gauge(self.options.schedule.after(name.seconds));
-        Ok(VerifiedBackup { stored: StoredBackup { name, bytes, written }, is_empty, may_be_copy })
+        Ok(VerifiedBackup {
+            stored: StoredBackup { name, bytes, written },
+            index,
+            is_empty,
+            may_be_copy,
+        })
     }
 
     /// Failures do not delay backups: the deletion is repeated after the next one.
@@ -508,7 +527,8 @@ impl Backups {
 /// The cause of the error if it is a usual one, or else an empty text. Probes show the cause
 /// without authentication, and the whole error could name the bucket and its account.
 fn public_cause(error: &BackupError) -> &'static str {
-    const CAUSES: [&str; 13] = [
+    const CAUSES: [&str; 14] = [
+        "No such file or directory",
         share::NOT_MOUNTED,
         "No space left on device",
         "Disk quota exceeded",

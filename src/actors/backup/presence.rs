@@ -131,7 +131,7 @@ impl Presence {
         // A backup is overdue if it was already due `writing_time` ago, and still does not exist.
         let writing_time = grace * WRITING_PERIODS;
         let overdue_cutoff = backups.now().saturating_sub_unsigned(writing_time.as_secs());
-        let is_overdue = backups.options.schedule.due(newest, overdue_cutoff).is_some();
+        let is_overdue = backups.options.schedule.is_due(newest, overdue_cutoff);
         if is_overdue && self.started.elapsed() > writing_time {
             return Some("a backup is overdue: give all replicas the same --backup-schedule, and read the leader's log".to_owned());
         }

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
-use muster_backup::{BackupError, Destination};
+use muster_backup::{BackupError, BackupStore, Destination};
+use muster_base::runtime::supervisor;
 use serde::{Deserialize, Serialize};
 
 use super::{BackupActor, Backups};
@@ -48,7 +49,22 @@ impl Handler<CheckShare> for BackupActor {
     }
 }
 
-pub(super) async fn check_is_mounted(
+/// Opens the destination for writing, with the server's keys.
+pub(super) async fn open(
+    server: &'static ServerContext,
+    destination: &'static Destination,
+) -> Result<BackupStore, BackupError> {
+    check_is_mounted(server, destination).await?;
+    let store = supervisor::blocking(move || match destination {
+        Destination::Folder(folder) if server.config.owns_backup_folder(folder) => {
+            BackupStore::create(destination)
+        }
+        Destination::Folder(_) | Destination::Bucket { .. } => BackupStore::open(destination),
+    });
+    Ok(store.await?.with_keys(server.config.backup_keys.clone()))
+}
+
+async fn check_is_mounted(
     server: &ServerContext,
     destination: &Destination,
 ) -> Result<(), BackupError> {

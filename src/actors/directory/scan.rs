@@ -129,7 +129,7 @@ impl<'a> DirectoryScan<'a> {
         for AccountStatuses { server, accounts: statuses } in self.look_up(&known, scope).await? {
             let lag_guard = LagGuard::new(directory_status.clone(), &server, self.now);
             for ((status, entry), account) in statuses.into_iter().zip(accounts.by_ref()) {
-                self.add_entry(&mut answers, account, &status, &entry, &lag_guard);
+                Self::add_entry(&mut answers, account, &status, &entry, &lag_guard);
                 match self.finding(account, status) {
                     Ok(Some(finding))
                         if self.may_be_stale(account, &finding, &entry, &lag_guard) =>
@@ -180,7 +180,6 @@ impl<'a> DirectoryScan<'a> {
 
     /// Notes what the entry of a present user says about the account itself.
     fn add_entry(
-        &self,
         answers: &mut Answers,
         account: &Account,
         status: &AccountStatus,

@@ -28,10 +28,13 @@ use actix::{
     Actor, Addr, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _,
 };
 use futures::future::BoxFuture;
-use muster_log::{Beat, Internal, RecordHeartbeats, Rejection, RejectionKind, command};
-use muster_replica::heartbeats::{HeartbeatResult, check_heartbeat_locally, heartbeat_results};
+use muster_log::{Beat, Internal, RecordHeartbeats, command};
+use muster_replica::heartbeats::{
+    HeartbeatResult, check_heartbeat_locally, error_for_sender, heartbeat_results,
+};
 use muster_replica::{Call, CallError, CommittedReply, NotDone};
 use muster_state::limits;
+use muster_state::secret::Digest;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -151,6 +154,7 @@ struct EntryFinished {
 pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> HeartbeatResult {
     server.reader.with_local(|state| check_heartbeat_locally(&beat, state))?;
     let id = beat.id.clone();
+    let secret = Digest::try_from(beat.secret_digest.as_ref()).unwrap_or_default();
     let urgency = urgency_of(server, &beat);
 
     let _measurement = server.heartbeat.measure();
@@ -166,7 +170,11 @@ pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> 
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
             call.origin.set_response_index(index);
-            result.map_err(|error| with_cluster_id(error, id))
+            result.map_err(|error| {
+                let error = error_for_sender(error, &id, &secret, &server.reader.local());
+                crate::unknown_clusters::note(server, &error);
+                error
+            })
         }
         // Timed out, or the actor panicked, possibly after it had proposed the heartbeat.
         Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
@@ -346,18 +354,6 @@ async fn write_entry(
     send_results(outcome, senders);
 }
 
-/// Adds the cluster id to the rejection of one heartbeat.
-fn with_cluster_id(error: CallError, id: String) -> CallError {
-    let CallError::Rejected(rejection) = error else { return error };
-    let concerns_one_cluster =
-        matches!(rejection.kind(), RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined);
-    CallError::Rejected(if concerns_one_cluster {
-        Rejection { subject: id, ..rejection }
-    } else {
-        rejection
-    })
-}
-
 /// Proposes heartbeats as one entry.
 async fn propose(server: &ServerContext, beats: Vec<Beat>) -> Result<CommittedReply, CallError> {
     metrics::histogram!("muster_heartbeat_batch_size").record(metrics_count(beats.len()));
@@ -384,7 +380,7 @@ fn send_results(outcome: Result<CommittedReply, CallError>, senders: Vec<ResultS
 #[cfg(test)]
 mod tests {
     use muster_cluster::types::Timestamp;
-    use muster_log::{BeatOutcome, HeartbeatsRecorded, License, reply};
+    use muster_log::{BeatOutcome, HeartbeatsRecorded, License, RejectionKind, reply};
 
     use super::*;
 

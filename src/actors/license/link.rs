@@ -181,7 +181,7 @@ async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseSta
     let license = match request_license(server, &registration, &state, call.deadline).await {
         Ok(license) => Some(license),
         // An answer without a license records the rejection, which disables enterprise features.
-        Err(CallError::Rejected(it)) if it.kind() == RejectionKind::IdOrSecretInvalid => None,
+        Err(CallError::Rejected(it)) if it.kind() == RejectionKind::RegistrationEnded => None,
         Err(error) => return Err(error),
     };
     let command = TakeLicenseServerAnswer { tie: Some(registration.to_message()), license };
@@ -298,12 +298,15 @@ impl LicenseServerRegistration {
     }
 }
 
-/// Only [`INVALID_ID_OR_SECRET`] is a rejection; all other errors are temporary. The other server's
+/// Only [`INVALID_ID_OR_SECRET`] is final; all other errors are temporary. The other server's
 /// message is not passed on, as it could contain a text that clients match.
 fn heartbeat_error(id: &str, status: &Status) -> CallError {
     if status.message().contains(INVALID_ID_OR_SECRET) {
-        let rejection: Rejection = rejection::with_subject(RejectionKind::IdOrSecretInvalid, id);
+        let rejection: Rejection = rejection::with_subject(RejectionKind::RegistrationEnded, id);
         return CallError::Rejected(rejection);
+    }
+    if status.message().contains("with this secret") {
+        return CallError::Rejected(rejection::with_subject(RejectionKind::IdOrSecretInvalid, id));
     }
     CallError::LicenseServer(format!("status {:?}", status.code()))
 }

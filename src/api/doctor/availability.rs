@@ -235,8 +235,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     let Some(options) = &config.backups else {
         return vec![warning(
             "No backups are scheduled.",
-            "Restart the replicas one at a time with --backup-schedule @hourly and a --backup-to that they share (in Helm, \
-             backup.schedule and backup.to).",
+            "Restart the replicas one at a time with a --backup-to that they share (in Helm, backup.to).",
             "",
         )];
     };

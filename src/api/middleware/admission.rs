@@ -1,15 +1,23 @@
 //! Admission of requests: concurrency limits and authorization.
 
 use muster_actors::context::ServerContext;
+use muster_log::caller::Who;
 use muster_replica::{Call, CallError, ReadConsistency, StateRead};
 use muster_state::access::AccessRule;
 use muster_state::auth::principal::Principal;
+use muster_state::secret::Digest;
 use muster_state::{State, rpcs};
 use tonic::{Request, Status};
 
 use super::concurrency::{ConcurrencyLimit, RequestPermit};
 use crate::caller::RequestTimeout;
 use crate::search::Search;
+
+pub(crate) fn suspended_token() -> Status {
+    Status::failed_precondition(
+        "this token is older than a restore, and works again after muster restore confirm",
+    )
+}
 
 /// Admits the requests of one kind. A request must pass the access rule of its RPC, see
 /// [`rpcs::RPCS`]; commands are authorized when they are applied.
@@ -30,7 +38,28 @@ impl RequestAdmission {
         let call = self.timeout.read_metadata(request.metadata())?;
         // The middleware `audit` sets this extension.
         let origin = request.extensions().get().cloned().unwrap_or_default();
-        Ok((permit, Call { origin, ..call }))
+        let call = Call { origin, ..call };
+        self.refuse_suspended_token(&call)?;
+        Ok((permit, call))
+    }
+
+    /// A restore is part of the first state of its group, so even a lagging replica knows of it.
+    fn refuse_suspended_token(&self, call: &Call) -> Result<(), Status> {
+        let Some(Who::TokenDigest(digest)) = &call.caller.who else { return Ok(()) };
+        let is_suspended = self.server.reader.with_local(|state| {
+            if !state.quarantine().is_active() {
+                return false;
+            }
+            let digest = Digest::try_from(digest.as_ref()).unwrap_or_default();
+            state.auth().tokens().get(&digest).is_some_and(|token| state.is_token_suspended(token))
+        });
+        // Clients send their token with every call.
+        let is_open =
+            || rpcs::find(call.origin.rpc()).is_some_and(|rpc| rpc.access == AccessRule::Open);
+        if is_suspended && !is_open() {
+            return Err(suspended_token());
+        }
+        Ok(())
     }
 
     /// Runs work that grows with the state outside the API's threads, until the call's deadline.

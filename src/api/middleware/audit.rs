@@ -158,12 +158,18 @@ fn needed_record(
     response: &Response<Body>,
 ) -> Option<ServedCall> {
     let status = response.extensions().get::<Status>();
+    // Its code is transient only so that the cluster keeps its license.
+    let is_wrong_secret = status.and_then(rejection).is_some_and(is_about_cluster_secret);
     let (refusal, resource) = match status.map(Status::code) {
         None | Some(Code::Ok) if policy == AuditPolicy::Denials || origin.is_plain_read() => {
             return None;
         }
         None | Some(Code::Ok) => (String::new(), String::new()),
-        Some(code) if TRANSIENT_CODES.contains(&code) && origin.action().is_none() => return None,
+        Some(code)
+            if TRANSIENT_CODES.contains(&code) && origin.action().is_none() && !is_wrong_secret =>
+        {
+            return None;
+        }
         Some(code) => match status.and_then(rejection) {
             Some(rejection) => (denial_reason(rejection), rejected_resource(rejection)),
             None => (code_name(code), String::new()),
@@ -194,15 +200,19 @@ fn denial_reason(rejection: &Rejection) -> String {
     rejection_name(rejection.kind()).to_owned()
 }
 
+fn is_about_cluster_secret(rejection: &Rejection) -> bool {
+    use muster_log::RejectionKind::{IdOrSecretInvalid, RegistrationEnded};
+    matches!(rejection.kind(), IdOrSecretInvalid | RegistrationEnded)
+}
+
 /// The resource of a denied permission, or the cluster of an invalid secret.
 fn rejected_resource(rejection: &Rejection) -> String {
-    use muster_log::RejectionKind;
     if let Ok(kind @ (ResourceType::Cluster | ResourceType::Project | ResourceType::Repo)) =
         ResourceType::try_from(rejection.resource_type)
     {
         return format!("{} {}", kind.as_str_name(), rejection.resource_name).trim_end().to_owned();
     }
-    if rejection.kind() == RejectionKind::IdOrSecretInvalid {
+    if is_about_cluster_secret(rejection) {
         return format!("cluster:{}", rejection.subject);
     }
     String::new()

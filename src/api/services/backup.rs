@@ -38,7 +38,7 @@ impl backup_server::Backup for BackupService {
         self.admission.current_state(&call).await?;
         let Some(options) = &self.server.config.backups else {
             return Err(Status::failed_precondition(
-                "this replica has no backup destination: set backup-to and backup-schedule, or write a local file with muster snapshot save",
+                "this replica has no backup destination: set backup-to, or write a local file with muster snapshot save",
             ));
         };
 
@@ -106,7 +106,8 @@ fn file_message(backup: &StoredBackup) -> BackupFile {
         time: Some(time(backup.name.seconds)),
         bytes: backup.bytes,
         written: Some(time(whole_seconds(backup.written))),
-        manual: backup.name.kind != BackupKind::Scheduled,
+        manual: matches!(backup.name.kind, BackupKind::Manual(_)),
+        after_change: matches!(backup.name.kind, BackupKind::Change(_)),
     }
 }
 

@@ -106,16 +106,12 @@ fn beat_of(request: HeartbeatRequest) -> Beat {
     }
 }
 
-/// The outcome of a heartbeat for the rate limit on wrong secrets. During a quarantine, a wrong
-/// secret gets another error, but it was checked all the same.
+/// The outcome of a heartbeat for the rate limit on wrong secrets.
 fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
     match error {
         None => AttemptOutcome::Accepted,
         Some(CallError::Rejected(no))
-            if matches!(
-                no.kind(),
-                RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined
-            ) =>
+            if is_bad_secret(no.kind()) || no.kind() == RejectionKind::Quarantined =>
         {
             AttemptOutcome::Failed
         }
@@ -123,12 +119,14 @@ fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
     }
 }
 
+fn is_bad_secret(kind: RejectionKind) -> bool {
+    matches!(kind, RejectionKind::IdOrSecretInvalid | RejectionKind::RegistrationEnded)
+}
+
 fn record_metrics(error: Option<&CallError>, started: Instant) {
     let result = match error {
         None => "ok",
-        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
-            "bad_secret"
-        }
+        Some(CallError::Rejected(no)) if is_bad_secret(no.kind()) => "bad_secret",
         Some(CallError::Rejected(no)) if no.kind() == RejectionKind::Quarantined => "quarantined",
         Some(CallError::NotDone(_) | CallError::MayBeDone | CallError::Stale(_)) => "unavailable",
         Some(

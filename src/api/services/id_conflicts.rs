@@ -20,7 +20,7 @@ use muster_types::heartbeat_metadata;
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
+const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, whose heartbeats fail if \
                                 the registration is replaced: give each cluster its own ID; after \
                                 a Helm upgrade, set pachd.clusterDeploymentID";
 const CLUSTER_TAKEN_OVER: &str = "cluster registration taken over by another deployment: give each \

@@ -24,7 +24,7 @@ methods! {
     // have few.
     |service, request, handler| {
         let (_permit, call) = service.identity.admission.admit(&request)?;
-        handler(&service.identity, call, request.into_inner()).await
+        Box::pin(handler(&service.identity, call, request.into_inner())).await
     }
     check_connector(v1::CheckConnectorRequest) -> v1::CheckConnectorResponse:
         IdentityService::check_connector;

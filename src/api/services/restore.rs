@@ -1,17 +1,24 @@
 //! `muster.v1.Restore`: operator requests after a restore.
 
+use std::collections::BTreeSet;
+
 use muster_actors::context::ServerContext;
 use muster_log::{AgentKind, ConfirmRestore, RestoreCause};
 use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, StraySender, restore_server,
 };
+use muster_state::auth::principal::ROBOT_PREFIX;
+use muster_state::management::enrollment_tokens::id_of;
 use muster_state::management::restores::AgentPolicies;
 use muster_state::quarantine::UnknownCluster;
+use muster_state::unknown_clusters::Refusals;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
+
+const LISTED_MAX: usize = 1_000;
 
 #[derive(Clone)]
 pub(crate) struct RestoreService {
@@ -26,7 +33,8 @@ impl restore_server::Restore for RestoreService {
     ) -> Result<Response<RestoreStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        let mut status = restore_status(&state, self.server.now());
+        let seen = self.server.refusals.lock().clone();
+        let mut status = restore_status(&state, &seen, self.server.now());
         if status.quarantined {
             status.absent_replicas = absent_replicas(self.server);
         }
@@ -39,7 +47,7 @@ impl restore_server::Restore for RestoreService {
     ) -> Result<Response<ConfirmRestoreResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         self.server.license.send(call, ConfirmRestore {}).await?;
-        tracing::info!("restored state confirmed, rejecting heartbeats of unknown clusters");
+        tracing::info!("restore confirmed");
         Ok(Response::new(ConfirmRestoreResponse {}))
     }
 }
@@ -50,7 +58,7 @@ fn absent_replicas(server: &ServerContext) -> Vec<String> {
     configured.filter(|name| members.iter().all(|member| member.name != *name)).collect()
 }
 
-fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
+fn restore_status(state: &State, seen: &Refusals, now: LogTime) -> RestoreStatus {
     let quarantine = state.quarantine();
     let origin = match quarantine.cause() {
         None | Some(RestoreCause::Unspecified) => RestoreOrigin::Unspecified,
@@ -58,24 +66,43 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         Some(RestoreCause::Survivor) => RestoreOrigin::Survivor,
         Some(RestoreCause::Rollback) => RestoreOrigin::Rollback,
     };
-    let strays = quarantine.unknown_clusters().map(|(id, cluster)| stray(state, id, cluster));
+    let strays = if quarantine.is_active() {
+        quarantine.unknown_clusters().map(|(id, cluster)| stray(state, id, cluster)).collect()
+    } else {
+        refused_clusters(state, seen, now)
+    };
 
     let mut status = RestoreStatus {
         quarantined: quarantine.is_active(),
         origin: origin.into(),
         // A restore advances log time beyond the clock.
         since: quarantine.since().and_then(|since| since.min(now).to_proto()),
-        strays: strays.collect(),
+        strays,
         untold_beats: quarantine.unlisted_heartbeats(),
         witness: quarantine.witness().to_owned(),
         time: now.to_proto(),
         backup_time: state.restored_time().and_then(LogTime::to_proto),
-        wait_until: quarantine.clusters_expected_until().and_then(LogTime::to_proto),
         lost_locks: state.management().orphaned_locks().into_iter().map(str::to_owned).collect(),
         ..RestoreStatus::default()
     };
     add_registered_clusters(state, &mut status);
+    if status.quarantined {
+        add_suspended_tokens(state, now, &mut status);
+    }
     status
+}
+
+/// Outside a quarantine, it is not known who has sent a heartbeat.
+fn refused_clusters(state: &State, seen: &Refusals, now: LogTime) -> Vec<StrayCluster> {
+    let refused = state.refused_clusters(seen, now).into_iter().map(|(id, heartbeats)| {
+        let cluster = UnknownCluster {
+            heartbeats: heartbeats.count,
+            last_heartbeat: heartbeats.last,
+            agent: AgentKind::Unspecified,
+        };
+        StrayCluster { sender: StraySender::Unspecified.into(), ..stray(state, &id, &cluster) }
+    });
+    refused.collect()
 }
 
 fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {
@@ -98,6 +125,19 @@ fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {
     }
 }
 
+fn add_suspended_tokens(state: &State, now: LogTime, status: &mut RestoreStatus) {
+    let tokens = state.auth().tokens().by_subject_prefix(ROBOT_PREFIX).map(|(_, token)| token);
+    let suspended =
+        tokens.filter(|token| state.is_token_suspended(token) && !token.is_expired(now));
+    let robots: BTreeSet<&str> = suspended.map(|token| &*token.subject).collect();
+    status.suspended_robots = robots.into_iter().take(LISTED_MAX).map(str::to_owned).collect();
+
+    let tokens = state.management().enrollment_tokens().iter();
+    let suspended =
+        tokens.filter(|token| state.is_enrollment_token_suspended(token) && now <= token.expires());
+    status.suspended_enrollment_tokens = suspended.map(|token| id_of(&token.digest)).collect();
+}
+
 /// Counts the clusters that have reached the group, and lists those whose agents have newer data.
 fn add_registered_clusters(state: &State, status: &mut RestoreStatus) {
     let restored = state.quarantine().since();
@@ -107,6 +147,13 @@ fn add_registered_clusters(state: &State, status: &mut RestoreStatus) {
         }
 
         status.registered_clusters += 1;
+        let client = cluster.client_id();
+        let lacks_client = cluster.auth_enabled
+            && !client.is_empty()
+            && state.identity().clients().get(client).is_none();
+        if lacks_client && status.missing_clients.len() < LISTED_MAX {
+            status.missing_clients.insert(id.to_owned(), client.to_owned());
+        }
         if restored.is_some_and(|restored| state.fleet().last_heartbeat(cluster) >= restored) {
             status.heard_clusters += 1;
         }

@@ -13,6 +13,7 @@ use toml::Table;
 
 use super::bundle::{Bundle, ENVIRONMENT, SETTINGS};
 use super::files::{self, Owner};
+use super::restore::RestoreFlags;
 use super::running::{self, LocalReplica};
 use super::site::{Host, Site};
 use super::systemd::{self, Activation};
@@ -33,10 +34,8 @@ const CORRECT_FILES: &str = "correct the files of the installation, and run must
 pub(crate) struct Install {
     /// The bundle of this host. Default: standard input.
     bundle: Option<PathBuf>,
-    /// After the loss of all disks, restore this backup. Set it on all hosts. With `none`, the group
-    /// starts empty although there are backups.
-    #[arg(long, value_name = "latest|NAME|none")]
-    restore: Option<String>,
+    #[command(flatten)]
+    restore: RestoreFlags,
     /// Put the files and the data into this directory, and start nothing. This needs neither root nor
     /// systemd.
     #[arg(long, value_name = "DIR")]
@@ -56,7 +55,7 @@ impl Install {
             Some(folder) => Target::folder(folder)?,
             None => Target::system()?,
         };
-        if target.has_data() && self.restore.is_some() {
+        if target.has_data() && self.restore.is_given() {
             return Err(Failure::new(format!(
                 "{} has the data of a replica, so nothing is restored",
                 target.data.display()
@@ -86,7 +85,7 @@ impl Install {
             Some(owner) => self.install_service(&target, owner, &plan).await?,
             None => self.install_in_folder(&target, &plan)?,
         }
-        if self.restore.as_ref().is_some_and(|backup| !backup.eq_ignore_ascii_case("none")) {
+        if self.restore.restores() {
             output::data(
                 "the restore starts when all hosts run; then muster restore status lists what is \
                  left to do\n",
@@ -107,7 +106,7 @@ impl Install {
     fn check(&self, target: &Target, plan: &Plan) -> Result<(), Failure> {
         let mut arguments: Vec<OsString> = vec!["--check-config".into(), "--config".into()];
         arguments.push(target.config.join(SETTINGS).into());
-        arguments.extend(self.restore_flag().map(OsString::from));
+        arguments.extend(self.restore.flags().into_iter().map(OsString::from));
         let environment = plan.result.text(ENVIRONMENT);
         let variables = environment::variables(&environment)?;
         let Some(causes) = own_program::configuration_errors(&arguments, variables)? else {
@@ -117,10 +116,6 @@ impl Install {
         let failure = Failure::new("nothing was installed, because the replica could not start");
         let failure = causes.into_iter().fold(failure, Failure::cause);
         Err(failure.hint(CORRECT_FILES).exit(Exit::InvalidConfig))
-    }
-
-    fn restore_flag(&self) -> Option<String> {
-        self.restore.as_ref().map(|backup| format!("--restore={backup}"))
     }
 
     /// This command has no token, so it reads the data of the replica itself.
@@ -192,7 +187,7 @@ impl Install {
         activation: Activation,
         must_be_ready: bool,
     ) -> Result<(), Vec<String>> {
-        systemd::configure(settings, self.restore.as_deref())
+        systemd::configure(settings, &self.restore.variables())
             .map_err(|failure| vec![failure.summary()])?;
         systemd::activate(activation)?;
         if must_be_ready {
@@ -209,7 +204,8 @@ impl Install {
         }
 
         let file = quote(&target.config.join(SETTINGS).to_string_lossy());
-        let restore = self.restore_flag().unwrap_or_default();
+        let flags: Vec<String> = self.restore.flags().iter().map(|flag| quote(flag)).collect();
+        let restore = flags.join(" ");
         let command = format!("muster serve --config {file} {restore}");
         output::data(&format!(
             "replica {name} is installed; start it with:\n  {}\n",
@@ -227,7 +223,7 @@ impl Install {
 
 /// Says how that has ended.
 fn start_previous(settings: &Table, activation: Activation) -> &'static str {
-    if systemd::configure(settings, None).is_ok() && systemd::activate(activation).is_ok() {
+    if systemd::configure(settings, &[]).is_ok() && systemd::activate(activation).is_ok() {
         "the replica was rolled back, and runs with its previous files again"
     } else {
         "the replica was rolled back to its previous files, but still does not start: see \

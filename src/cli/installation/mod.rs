@@ -14,6 +14,7 @@ mod moved_hosts;
 mod proxy;
 mod public_certificate;
 mod renewal;
+mod restore;
 mod running;
 mod settings;
 mod site;

@@ -92,7 +92,7 @@ fn remedy_for_backup_folder(folder: &Path, owner: Owner) -> String {
     }
 }
 
-pub(super) fn configure(settings: &Table, restore: Option<&str>) -> Result<(), Failure> {
+pub(super) fn configure(settings: &Table, restore: &[String]) -> Result<(), Failure> {
     if run("systemctl", &["cat", UNIT]).is_err() {
         let program = std::env::current_exe();
         let program =
@@ -110,8 +110,8 @@ pub(super) fn configure(settings: &Table, restore: Option<&str>) -> Result<(), F
     let audit = settings::audit_folder(settings).map(writable);
     set_drop_in(&format!("/etc/systemd/system/{UNIT}.d/audit.conf"), audit)?;
     // This one ends with the next boot, so that it does not decide about a later loss.
-    let restore =
-        restore.map(|backup| format!("Environment={}", word(&format!("MUSTER_RESTORE={backup}"))));
+    let words: Vec<String> = restore.iter().map(|variable| word(variable)).collect();
+    let restore = (!words.is_empty()).then(|| format!("Environment={}", words.join(" ")));
     set_drop_in(&format!("/run/systemd/system/{UNIT}.d/restore.conf"), restore)?;
 
     run("systemctl", &["daemon-reload"])?;

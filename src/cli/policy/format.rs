@@ -119,7 +119,7 @@ pub(crate) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
         return format!("{text}\nplan: no agent reports newer policies\n");
     }
     format!(
-        "{text}\nplan: these policies replace the newer ones in {}\nRoles that policies granted \
+        "{text}\nplan: these policies replace any newer ones in {}\nRoles that policies granted \
          after the backup are revoked, and roles that they revoked are granted again.\n",
         sample::text(newer)
     )
@@ -133,7 +133,7 @@ pub(crate) fn list_table(response: &ListPoliciesResponse) -> String {
     }
     format!(
         "{text}\npolicies or locks that a restore has lost are in force in {}\n  \
-         try: set them again, or muster policy confirm\n",
+         try: set them again, or muster restore confirm\n",
         sample::text(newer)
     )
 }

@@ -5,21 +5,17 @@ mod settings;
 
 use clap::{Args, Subcommand};
 use muster_base::calendar::Zone;
-use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
-    PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
+    AccessPolicy, Effects, ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus,
+    RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::cluster::Cluster;
 use muster_views::users::principal_of;
-use serde::Serialize;
-use tonic::Code;
 
 use self::format::{
-    confirmation_plan, describe, dropped_settings, list_json, list_table, plan_json, plan_text,
-    set_text, status_json,
+    describe, dropped_settings, list_json, list_table, plan_json, plan_text, set_text, status_json,
 };
 use self::settings::Settings;
 use crate::arguments::confirm::ConfirmOptions;
@@ -28,8 +24,6 @@ use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
-use crate::cluster::effects::EffectJson;
-use crate::cluster::sample::SampleJson;
 use crate::cluster::scope::ScopeFlags;
 use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::{effects, fleet_failure, no_match, sample};
@@ -49,8 +43,6 @@ pub(crate) enum Policy {
     Update(Box<Update>),
     /// Delete a policy. Agents remove only the roles that they have added.
     Delete(Delete),
-    /// After a restore, make agents replace their newer policies with the restored ones.
-    Confirm(ConfirmOptions),
 }
 
 #[derive(Debug, Args)]
@@ -140,7 +132,6 @@ pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), 
             let server = options.remote.connect_for_plan(invocation).await?;
             change(&server, &name, None, "", &options).await
         }
-        Policy::Confirm(options) => confirm(&options, invocation).await,
     }
 }
 
@@ -348,62 +339,4 @@ async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Fai
     let request = ListPoliciesRequest { name, definitions_only: false };
     let response = server.call(server.management().list_policies(request)).await;
     response.map_err(|status| fleet_failure(server, "cannot get policies from", &status))
-}
-
-async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Effects), Failure> {
-    let listed = list(server, String::new()).await?;
-    match effects::plan(server, Step::ConfirmPolicies(ConfirmPoliciesRequest {})).await {
-        Ok(plan) => Ok((listed, plan.effects.unwrap_or_default())),
-        // A viewer may see the list with `--dry-run`.
-        Err(status) if status.code() == Code::PermissionDenied => {
-            output::write_stderr_line(
-                "warning: you lack permission to confirm the policies, so no effects are shown",
-            );
-            Ok((listed, Effects::default()))
-        }
-        Err(status) => Err(fleet_failure(server, "cannot confirm the policies of", &status)),
-    }
-}
-
-#[derive(Serialize)]
-struct ConfirmationJson<'a> {
-    newer_state: SampleJson,
-    dry_run: bool,
-    effects: Vec<EffectJson<'a>>,
-}
-
-async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
-    let server = options.remote.connect_for_plan(invocation).await?;
-    let (response, effects) = plan_confirmation(&server).await?;
-    let shown = confirmation_plan(&response) + &effects::text(&effects);
-    options.show_plan(&shown)?;
-
-    if !options.dry_run {
-        let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
-            listed.policies.iter().map(|status| status.policy.clone()).collect()
-        };
-        let question =
-            "These policies will replace the newer policies that agents kept after the restore";
-        let is_same = |(listed, current): &(_, _)| {
-            definitions(listed) == definitions(&response) && effects::are_same(&effects, current)
-        };
-        options.confirm(question, &shown, Box::pin(plan_confirmation(&server)), is_same).await?;
-
-        let mut client = server.management();
-        let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
-        confirmed
-            .map_err(|status| fleet_failure(&server, "cannot confirm the policies of", &status))?;
-    }
-
-    let clusters = sample::json(response.newer_state.as_ref());
-    output::data(&match options.remote.output {
-        Format::Json => {
-            let dry_run = options.dry_run;
-            let effects = effects::json(&effects);
-            let value = ConfirmationJson { newer_state: clusters, dry_run, effects };
-            output::json_text(value)
-        }
-        Format::Table if options.dry_run => String::new(),
-        Format::Table => "the policies are confirmed\n".to_owned(),
-    })
 }

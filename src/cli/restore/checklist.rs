@@ -1,13 +1,11 @@
 //! What is left to do after a restore, in the order that loses nothing.
 //!
-//! Locks come first, because the locked users can sign in again. Clusters come before policies: the
-//! agent of a cluster that lacks its labels would remove the roles that these labels select.
+//! Clusters come before policies: the agent of a cluster that lacks its labels would remove the roles
+//! that these labels select.
 
 use muster_proto::v1::{RestoreStatus, StrayCluster, StraySender};
 use muster_views::shell::quote;
 use serde::Serialize;
-
-use crate::format::relative_time::{in_future, milliseconds_between, whole_seconds};
 
 const ATTRIBUTES: &str = "Give the cluster the region, the tier and all labels that it had, and \
                           change no policy until then, or its users will lose their roles.";
@@ -85,6 +83,30 @@ fn rotate_command(id: &str) -> String {
     format!("muster cluster rotate-secrets {}", quote(id))
 }
 
+fn missing_clients(status: &RestoreStatus) -> Step {
+    let clients = status.missing_clients.iter().map(|(id, client)| format!("{client} of {id}"));
+    let mut clients: Vec<String> = clients.collect();
+    clients.sort();
+    let text = format!(
+        "Nobody can sign in to a cluster through Muster without its OIDC client. Create the missing ones: \
+         {}. At the cluster, `pachctl auth get-config` prints the values for the fields id, secret and \
+         redirect_uris of FILE, which also needs a name.",
+        clients.join(", ")
+    );
+    let command =
+        (!clients.is_empty()).then(|| "muster idp create-client --config <FILE>".to_owned());
+    Step::new(text, Vec::from_iter(command))
+}
+
+/// The commands that revoke the tokens which the confirmation makes valid.
+fn revocations(status: &RestoreStatus) -> Vec<String> {
+    let robots = status.suspended_robots.iter();
+    let robots =
+        robots.map(|robot| format!("muster auth revoke --enterprise --user {}", quote(robot)));
+    let tokens = status.suspended_enrollment_tokens.iter();
+    robots.chain(tokens.map(|id| format!("muster cluster enrollment-token revoke {id}"))).collect()
+}
+
 /// The steps that repair what the server knows to be lost.
 fn repairs(status: &RestoreStatus) -> Vec<Step> {
     let locks = status.lost_locks.iter().map(|user| format!("muster user lock {}", quote(user)));
@@ -95,8 +117,7 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
 
     let mut steps = vec![
         Step::new(
-            "Lock these users again, or unlock them. Their agents keep the locks, but Muster has \
-             lost them.",
+            "Muster is taking over these locks from the agents. If one stays in this list, repeat it.",
             locks.collect(),
         ),
         Step::new(
@@ -122,6 +143,7 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
             Repair::Register.commands(status),
         ),
         Step::new("Repeat the rotations of secrets that the restore has lost.", rotations),
+        missing_clients(status),
     ];
     steps.retain(|step| !step.commands.is_empty());
 
@@ -129,8 +151,8 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
         let text = format!(
             "Repeat all lost changes of policies with one command, because the first change \
              replaces all newer policies at {}. `muster export policies` writes a file to \
-             edit. `muster policy confirm --dry-run` shows what is lost. To accept the restored \
-             policies instead, run it without that flag.",
+             edit. `muster restore confirm --dry-run` shows what is lost. To accept the restored \
+             policies instead, skip this step.",
             status.newer_policies.join(", ")
         );
         steps.push(Step::new(text, vec!["muster apply --prune --file <FILE>".to_owned()]));
@@ -143,23 +165,18 @@ fn is_unreached(status: &RestoreStatus) -> bool {
     status.registered_clusters > 0 && status.heard_clusters == 0 && status.strays.is_empty()
 }
 
-/// Such as `2030-01-31T11:00:00Z (in 58m)`; none once that time has passed.
-fn end_of_wait(status: &RestoreStatus) -> Option<String> {
-    let (now, end) = status.time.as_ref().zip(status.wait_until.as_ref())?;
-    if milliseconds_between(now, end) == 0 {
-        return None;
-    }
-    Some(format!("{} ({})", whole_seconds(Some(end)), in_future(Some(end), Some(now))))
-}
-
 pub(super) fn steps(status: &RestoreStatus) -> Vec<Step> {
     let mut steps = repairs(status);
     if !status.quarantined {
         return steps;
     }
-    let is_ready =
-        steps.is_empty() && status.strays.is_empty() && early_confirmation(status).is_none();
 
+    let revocations = revocations(status);
+    if !revocations.is_empty() {
+        let text = "These tokens of robots and for enrollment work again after the confirmation. Revoke \
+                    only those that you had revoked after the backup.";
+        steps.insert(0, Step::new(text, revocations));
+    }
     if !status.absent_replicas.is_empty() {
         let text = format!(
             "Start the replicas that have not joined the group: {}. If one has run for more than a \
@@ -169,61 +186,20 @@ pub(super) fn steps(status: &RestoreStatus) -> Vec<Step> {
         steps.push(Step::new(text, vec!["muster doctor".to_owned()]));
     }
     steps.push(Step::new(
-        "Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this \
-         table names each kind.",
+        "Repeat the other lost changes, such as removed roles. Muster cannot list them, but the \
+         runbook says where to find them.",
         vec!["muster help runbook after-a-restore".to_owned()],
     ));
     if is_unreached(status) {
         steps.push(Step::new(
-            "No cluster has reached this group yet. Check that Muster's address leads here. If it \
-             does not, correct it, and wait for an hour from then.",
+            "No cluster has reached this group yet. Check that Muster's address leads here.",
             Vec::new(),
         ));
     }
-    if let Some(end) = end_of_wait(status) {
-        let text = format!(
-            "Wait until {end}. pachd sends one heartbeat per hour, so further unknown clusters may \
-             appear until then."
-        );
-        steps.push(Step::new(text, Vec::new()));
-    }
-
-    steps.push(if is_ready {
-        Step::new(
-            "End the quarantine. From then on, unknown clusters are rejected.",
-            vec!["muster restore confirm".to_owned()],
-        )
-    } else {
-        Step::new(
-            "Check again. When nothing else is left, this list says how to end the quarantine.",
-            vec!["muster restore status".to_owned()],
-        )
-    });
+    steps.push(Step::new(
+        "Confirm that this group is production. Clusters that Muster does not know keep their license, \
+         and this list goes on showing them.",
+        vec!["muster restore confirm".to_owned()],
+    ));
     steps
-}
-
-/// What a confirmation risks now, apart from the unknown clusters that are listed.
-pub(super) fn early_confirmation(status: &RestoreStatus) -> Option<String> {
-    if !status.quarantined {
-        return None;
-    }
-    let mut risks = Vec::new();
-    if let Some(end) = end_of_wait(status) {
-        risks.push(format!(
-            "Until {end}, a cluster that was registered after the backup may not have sent a \
-             heartbeat yet."
-        ));
-    } else if is_unreached(status) {
-        risks.push("No cluster has reached this group yet, so some may be unknown.".to_owned());
-    }
-    if !status.newer_secrets.is_empty() {
-        let ids = status.newer_secrets.join(", ");
-        risks.push(format!("The restore has lost the secrets of {ids}."));
-    }
-
-    if risks.is_empty() {
-        return None;
-    }
-    let risks = risks.join(" ");
-    Some(format!("{risks} Such a cluster would be rejected, and lose its enterprise features."))
 }

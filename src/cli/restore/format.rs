@@ -31,8 +31,16 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
     let mut text = if status.quarantined {
         format_quarantine(status)
     } else {
-        "not in quarantine: unknown clusters are rejected\n".to_owned()
+        "not in quarantine: there is no restore to confirm\n".to_owned()
     };
+    if !status.strays.is_empty() {
+        let strays = Table::of(&status.strays)
+            .column("ID", |it| &it.id)
+            .column("HEARTBEATS", |it| it.beats)
+            .column("LAST", |it| whole_seconds(it.last_beat.as_ref()))
+            .column("WHY", stray_reason);
+        text.push_str(&strays.text());
+    }
 
     let steps = checklist::steps(status);
     if !steps.is_empty() {
@@ -52,7 +60,7 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
 
 fn format_quarantine(status: &RestoreStatus) -> String {
     let mut lines = vec![
-        ("quarantine", "unknown clusters have to retry their heartbeats".to_owned()),
+        ("quarantine", "the restore is not confirmed".to_owned()),
         ("restored from", origin_text(status)),
     ];
     if let Some(backup) = &status.backup_time {
@@ -68,16 +76,7 @@ fn format_quarantine(status: &RestoreStatus) -> String {
     lines.push(("unknown clusters", status.strays.len().to_string()));
     lines.push(("other heartbeats", status.untold_beats.to_string()));
 
-    let mut text = properties(&lines);
-    if !status.strays.is_empty() {
-        let strays = Table::of(&status.strays)
-            .column("ID", |it| &it.id)
-            .column("HEARTBEATS", |it| it.beats)
-            .column("LAST", |it| whole_seconds(it.last_beat.as_ref()))
-            .column("WHY", stray_reason);
-        text.push_str(&strays.text());
-    }
-    text
+    properties(&lines)
 }
 
 fn wrap(text: &str) -> Vec<String> {
@@ -113,7 +112,8 @@ pub(super) struct StatusJson<'a> {
     untold_beats: u64,
     witness: &'a str,
     backup_time: Option<String>,
-    wait_until: Option<String>,
+    suspended_robots: &'a [String],
+    suspended_enrollment_tokens: &'a [String],
     lost_locks: &'a [String],
     newer_secrets: &'a [String],
     newer_policies: &'a [String],
@@ -146,7 +146,8 @@ pub(super) fn status_json(status: &RestoreStatus) -> StatusJson<'_> {
         untold_beats: status.untold_beats,
         witness: &status.witness,
         backup_time: time(status.backup_time.as_ref()),
-        wait_until: time(status.wait_until.as_ref()),
+        suspended_robots: &status.suspended_robots,
+        suspended_enrollment_tokens: &status.suspended_enrollment_tokens,
         lost_locks: &status.lost_locks,
         newer_secrets: &status.newer_secrets,
         newer_policies: &status.newer_policies,
@@ -176,7 +177,6 @@ mod tests {
             since: Some(at(0)),
             time: Some(at(minutes)),
             backup_time: Some(at(-40)),
-            wait_until: Some(at(60)),
             registered_clusters: 5,
             heard_clusters: 4,
             ..RestoreStatus::default()
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_loss_has_its_command_and_none_is_confirm() {
+    fn each_loss_has_its_command() {
         let status = RestoreStatus {
             strays: vec![
                 stray("payroll", StraySender::AgentWithToken),
@@ -208,10 +208,13 @@ mod tests {
             lost_locks: vec!["bob@example.com".to_owned()],
             newer_secrets: vec!["hr".to_owned(), "sales".to_owned()],
             newer_policies: vec!["sales".to_owned()],
+            suspended_robots: vec!["robot:ci".to_owned()],
+            suspended_enrollment_tokens: vec!["0123456789ab".to_owned()],
+            missing_clients: [("lab".to_owned(), "lab-login".to_owned())].into(),
             ..quarantine_after(2)
         };
         expect![[r#"
-            quarantine:       unknown clusters have to retry their heartbeats
+            quarantine:       the restore is not confirmed
             restored from:    a snapshot
             data from:        2021-05-21T17:57:36Z (42m00s ago); later changes are lost
             since:            2021-05-21T18:37:36Z
@@ -227,61 +230,63 @@ mod tests {
 
             What is left to do, in this order (replace the parts in angle brackets):
 
-            1. Lock these users again, or unlock them. Their agents keep the locks, but Muster has lost them.
+            1. These tokens of robots and for enrollment work again after the confirmation. Revoke only those
+               that you had revoked after the backup.
+                 muster auth revoke --enterprise --user robot:ci
+                 muster cluster enrollment-token revoke 0123456789ab
+
+            2. Muster is taking over these locks from the agents. If one stays in this list, repeat it.
                  muster user lock bob@example.com
 
-            2. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the
+            3. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the
                tier and all labels that it had, and change no policy until then, or its users will lose their
                roles. Put the token into the agent's --enrollment-token-file (in Helm, the Secret
                muster-agent). The agent needs no restart.
                  muster cluster enrollment-token create --reusable --cluster=payroll --region <REGION> --tier <TIER> --label <KEY=VALUE>
 
-            3. Repeat the enrollment of each cluster that you have enrolled by hand. DIR must have its latest
+            4. Repeat the enrollment of each cluster that you have enrolled by hand. DIR must have its latest
                credentials, because older ones lock the agent out. Give the cluster the region, the tier and
                all labels that it had, and change no policy until then, or its users will lose their roles.
                  muster cluster create legal --force --cluster <PACHD> --out <DIR> --region <REGION> --tier <TIER> --label <KEY=VALUE>
 
-            4. Register each cluster that is not managed again, with the cluster as pachctl's active context
+            5. Register each cluster that is not managed again, with the cluster as pachctl's active context
                and Muster as its enterprise context. If Pachyderm's chart registers the cluster, restart its
                pachd instead. If an agent monitors the cluster, restart the agent afterwards.
                  pachctl enterprise register --id='lab 2'
                  muster license delete-cluster --id=old && pachctl enterprise register --id=old
 
-            5. Repeat the rotations of secrets that the restore has lost.
+            6. Repeat the rotations of secrets that the restore has lost.
                  muster cluster rotate-secrets hr
                  muster cluster rotate-secrets sales
 
-            6. Repeat all lost changes of policies with one command, because the first change replaces all
-               newer policies at sales. `muster export policies` writes a file to edit. `muster policy confirm
-               --dry-run` shows what is lost. To accept the restored policies instead, run it without that
-               flag.
+            7. Nobody can sign in to a cluster through Muster without its OIDC client. Create the missing ones:
+               lab-login of lab. At the cluster, `pachctl auth get-config` prints the values for the fields id,
+               secret and redirect_uris of FILE, which also needs a name.
+                 muster idp create-client --config <FILE>
+
+            8. Repeat all lost changes of policies with one command, because the first change replaces all
+               newer policies at sales. `muster export policies` writes a file to edit. `muster restore confirm
+               --dry-run` shows what is lost. To accept the restored policies instead, skip this step.
                  muster apply --prune --file <FILE>
 
-            7. Start the replicas that have not joined the group: c. If one has run for more than a minute, its
+            9. Start the replicas that have not joined the group: c. If one has run for more than a minute, its
                log says why it cannot join.
                  muster doctor
 
-            8. Repeat the other lost changes, such as revoked tokens. Muster cannot list them, but this table
-               names each kind.
+            10. Repeat the other lost changes, such as removed roles. Muster cannot list them, but the runbook
+               says where to find them.
                  muster help runbook after-a-restore
 
-            9. Wait until 2021-05-21T19:37:36Z (in 58m00s). pachd sends one heartbeat per hour, so further
-               unknown clusters may appear until then.
-
-            10. Check again. When nothing else is left, this list says how to end the quarantine.
-                 muster restore status
+            11. Confirm that this group is production. Clusters that Muster does not know keep their license,
+               and this list goes on showing them.
+                 muster restore confirm
         "#]].assert_eq(&format_status(&status));
         assert_eq!(output::to_json(status_json(&status))["strays"][3]["registered"], true);
     }
 
     #[test]
-    fn confirm_is_named_only_after_the_wait() {
-        let names_confirm = |status| format_status(&status).contains("muster restore confirm");
-        assert!(!names_confirm(quarantine_after(59)));
-        assert!(names_confirm(quarantine_after(60)));
-        assert!(!names_confirm(RestoreStatus { heard_clusters: 0, ..quarantine_after(60) }));
-        let newer_secrets = vec!["hr".to_owned()];
-        assert!(!names_confirm(RestoreStatus { newer_secrets, ..quarantine_after(60) }));
+    fn the_confirmation_needs_no_wait() {
+        assert!(format_status(&quarantine_after(0)).ends_with("muster restore confirm\n"));
     }
 
     #[test]
@@ -292,7 +297,7 @@ mod tests {
             ..stray("lab", StraySender::Pachd)
         };
         let text = format_status(&RestoreStatus { strays: vec![repaired], ..quarantine_after(60) });
-        assert!(!text.contains("--id=lab") && !text.contains("muster restore confirm"), "{text}");
+        assert!(!text.contains("--id=lab"), "{text}");
     }
 
     #[test]
@@ -306,7 +311,7 @@ mod tests {
     fn without_a_restore_nothing_is_left() {
         assert_eq!(
             format_status(&RestoreStatus::default()),
-            "not in quarantine: unknown clusters are rejected\n"
+            "not in quarantine: there is no restore to confirm\n"
         );
     }
 }

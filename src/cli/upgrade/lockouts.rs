@@ -133,7 +133,7 @@ impl NewSettings {
     fn roots(&self) -> Result<TrustedRoots, Failure> {
         let pem = self.issuer_ca.as_ref().and_then(|file| fs::read(file).ok());
         let roots = TrustedRoots::load(&pem.unwrap_or_default());
-        roots.map_err(|error| Failure::new("cannot read issuer-ca").cause(error.to_string()))
+        roots.map_err(|error| Failure::new("cannot read issuer-ca").cause(error))
     }
 }
 

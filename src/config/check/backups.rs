@@ -1,7 +1,9 @@
 //! Validates the settings of backups and of the restore.
 
+use std::path::Path;
 use std::time::Duration;
 
+use muster_backup::disaster_recovery::RestoreChanges;
 use muster_backup::{
     BackupKey, BackupKeys, BackupName, BackupOptions, BackupStore, Destination, Retention,
 };
@@ -13,16 +15,19 @@ use crate::settings::SettingSource;
 use crate::values;
 
 impl Check<'_> {
-    /// `None` without a schedule, or if a problem was reported.
+    /// `None` without a destination, or if a problem was reported.
     pub(super) fn backups(&mut self, destination: Option<Destination>) -> Option<BackupOptions> {
         let retention = self.retention();
-        if self.text(setting::BACKUP_SCHEDULE).is_none() {
-            self.warn_of_missing_schedule(retention.as_ref());
-            return None;
-        }
-        if self.text(setting::BACKUP_TO).is_none() {
+        if self.text(setting::BACKUP_TO).is_none() && self.is_given(setting::BACKUP_SCHEDULE) {
             self.problem(setting::BACKUP_TO, "is required with --backup-schedule");
         }
+        if destination.is_some() && self.text(setting::BACKUP_SCHEDULE).is_none() {
+            self.problem(
+                setting::BACKUP_SCHEDULE,
+                "is empty: to write no backups, remove --backup-to",
+            );
+        }
+        self.text(setting::BACKUP_SCHEDULE)?;
         Some(BackupOptions {
             schedule: self.read(setting::BACKUP_SCHEDULE, str::parse)?,
             destination: destination?,
@@ -30,20 +35,8 @@ impl Check<'_> {
         })
     }
 
-    fn warn_of_missing_schedule(&mut self, retention: Option<&Retention>) {
-        let has_retention =
-            !matches!(self.settings.origin(setting::BACKUP_KEEP), SettingSource::Default)
-                || retention.is_some_and(|rules| {
-                    rules.daily.max(rules.weekly) > 0 || !rules.max_age.is_zero()
-                });
-        // A restore reads from the destination, with the keys.
-        let has_destination = self.text(setting::RESTORE).is_none()
-            && [setting::BACKUP_TO, setting::BACKUP_KEY_FILE]
-                .iter()
-                .any(|name| self.text(name).is_some());
-        if has_retention || has_destination {
-            self.warnings.push("no backup is written or deleted: set --backup-schedule".to_owned());
-        }
+    fn is_given(&self, name: Setting) -> bool {
+        !matches!(self.settings.origin(name), SettingSource::Default) && self.text(name).is_some()
     }
 
     fn retention(&mut self) -> Option<Retention> {
@@ -55,7 +48,9 @@ impl Check<'_> {
             Some(_) => self.read(setting::BACKUP_MAX_AGE, values::parse_duration)?,
         };
         let retention = Retention { keep: keep?, max_age, daily: daily?, weekly: weekly? };
-        if retention.keep == 0 && max_age.is_zero() && retention.daily.max(retention.weekly) > 0 {
+        let wants_periods = (retention.daily > 0 && self.is_given(setting::BACKUP_KEEP_DAILY))
+            || (retention.weekly > 0 && self.is_given(setting::BACKUP_KEEP_WEEKLY));
+        if retention.keep == 0 && max_age.is_zero() && wants_periods {
             self.warnings.push(
                 "backup-keep = 0 keeps all backups: set it to 1 to keep only the daily and weekly \
                  ones"
@@ -92,18 +87,33 @@ impl Check<'_> {
 
     pub(super) fn restore(&mut self) -> Option<RestoreChoice> {
         self.text(setting::RESTORE)?;
-        let choice = self.read(setting::RESTORE, |text| match text.trim() {
-            text if text.eq_ignore_ascii_case("latest") => Ok(RestoreChoice::Latest),
-            text if text.eq_ignore_ascii_case("none") => Ok(RestoreChoice::Nothing),
-            text => BackupName::parse(text).map(RestoreChoice::Named).ok_or_else(|| {
-                "must be latest, none, or a name that `muster backup list` shows".to_owned()
-            }),
-        })?;
         let has_source =
             [setting::RESTORE_FROM, setting::BACKUP_TO].iter().any(|it| self.text(it).is_some());
-        if choice != RestoreChoice::Nothing && !has_source {
+        let reads_files = self.reads_files;
+        let choice = self.read(setting::RESTORE, |text| {
+            let text = text.trim();
+            let is_file = Path::new(text).is_file() || (!reads_files && text.contains('/'));
+            match BackupName::parse(text) {
+                _ if text.eq_ignore_ascii_case("latest") => Ok(RestoreChoice::Latest),
+                _ if text.eq_ignore_ascii_case("none") => Ok(RestoreChoice::Nothing),
+                Some(name) if has_source || !is_file => Ok(RestoreChoice::Named(name)),
+                _ if is_file => Ok(RestoreChoice::File(text.into())),
+                _ => Err("must be latest, none, or a name that `muster backup list` shows, or a \
+                          readable file"
+                    .to_owned()),
+            }
+        })?;
+        if matches!(choice, RestoreChoice::Latest | RestoreChoice::Named(_)) && !has_source {
             self.problem(setting::RESTORE, "needs --restore-from or --backup-to");
         }
         Some(choice)
+    }
+
+    pub(super) fn restore_changes(&mut self) -> RestoreChanges {
+        RestoreChanges {
+            drop_tokens: self.switch(setting::DROP_TOKENS),
+            reset_clock: self.switch(setting::RESET_CLOCK),
+            lost_data_key: self.switch(setting::LOST_DATA_KEY),
+        }
     }
 }

@@ -231,6 +231,7 @@ impl Check<'_> {
             backup_keys,
             restore,
             restore_from,
+            restore_changes: self.restore_changes(),
             request_timeout: request_timeout?,
             max_staleness: max_staleness?,
             connection_age: connection_age?,

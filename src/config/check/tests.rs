@@ -452,15 +452,13 @@ fn the_shared_address_needs_its_own_certificate_for_other_hosts() {
 }
 
 #[test]
-fn settings_of_backups_without_a_schedule_get_a_warning() {
-    let warns = |more: &[(&str, &str)]| {
-        let config = check(&[&[("data", "/d"), ("insecure", "true")], more].concat()).unwrap();
-        config.warnings.iter().any(|warning| warning.contains("--backup-schedule"))
+fn a_destination_is_enough_for_backups() {
+    let backups = |more: &[(&str, &str)]| {
+        check(&[&[("data", "/d"), ("insecure", "true")], more].concat()).unwrap().backups
     };
-    for setting in [("backup-to", "/b"), ("backup-keep", "3"), ("backup-keep-daily", "7")] {
-        assert!(warns(&[setting]), "{setting:?}");
-    }
-    assert!(!warns(&[("backup-keep-daily", "0")]));
-    assert!(!warns(&[("backup-to", "/b"), ("restore", "latest")]));
-    assert!(!warns(&[("backup-to", "/b"), ("backup-schedule", "@daily")]));
+    assert!(backups(&[]).is_none());
+    let options = backups(&[("backup-to", "/b")]).unwrap();
+    assert_eq!(options.schedule.to_string(), "@hourly");
+    let retention = options.retention;
+    assert_eq!((retention.keep, retention.daily, retention.weekly), (48, 14, 8));
 }

@@ -56,7 +56,7 @@ impl Replica {
         // Auth needs a license, which a person must then bring.
         let awaits_license = !expected.has_license && state.enterprise().registration().is_none();
 
-        // Refusing the clusters of a group that has long run without auth would end their licenses.
+        // Refusing the clusters of a group that has long run without auth would keep renewals from them.
         if has_clusters(state) || awaits_license {
             ServingMode::Open
         } else if expected.has_root_token {

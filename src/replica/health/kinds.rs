@@ -489,6 +489,14 @@ kinds! {
         remedy: "Activate the license again with muster license activate.",
         concern: License, command: "muster license activate", runbook: "MusterUnregistered",
     }
+    /// Clusters that are not registered keep sending heartbeats, or send them to a group without any
+    /// clusters. They keep their license until it expires.
+    UnknownClusters = "unknown_clusters" {
+        scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "Clusters that Muster does not know send heartbeats",
+        remedy: "Run muster restore status, which lists them with their repair. If Muster has lost its data, restore a backup.",
+        concern: License, command: "muster restore status", runbook: "MusterClusterRejected",
+    }
     /// The last scheduled backup has failed. The incident `MusterBackupFailing` reports that.
     BackupsFailing = "backups_failing" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,

@@ -99,6 +99,7 @@ pub enum Check {
     Settings,
     State,
     StoredBackups,
+    UnknownClusters,
 }
 
 #[derive(Default)]

@@ -307,8 +307,8 @@ fn finish_start(server: &ServerContext) {
     tracing::info!("replica is ready");
     if server.reader.local().quarantine().is_active() {
         tracing::warn!(
-            "the group is in quarantine until the restore is confirmed, so unknown clusters are told to retry their \
-             heartbeats: muster restore status lists what is left to do"
+            "the group is in quarantine until the restore is confirmed, and \
+             muster restore status lists what is left to do"
         );
     }
     let ignored = &server.config.environment.ignored;

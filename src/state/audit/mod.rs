@@ -145,6 +145,17 @@ impl AuditLog {
         recent.filter(|record| RecordClass::of(record) == RecordClass::Change)
     }
 
+    /// The log index of the last administrative change after `index` that a restore would lose.
+    pub fn last_change_after(&self, index: u64) -> Option<u64> {
+        const WITHOUT_DATA: [&str; 2] = ["/muster.v1.Backup/", "/muster.v1.Replica/"];
+        let mut later = self.newest_before(u64::MAX).take_while(|record| record.index > index);
+        let change = later.find(|record| {
+            RecordClass::of(record) == RecordClass::Change
+                && !WITHOUT_DATA.iter().any(|service| record.rpc.starts_with(service))
+        });
+        change.map(|record| record.index)
+    }
+
     /// Whether the window has ended and its counts are to be recorded by the next entry.
     pub fn is_flush_due(&self, now: LogTime) -> bool {
         self.window.has_ended(now)

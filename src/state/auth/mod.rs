@@ -71,7 +71,14 @@ impl AuthState {
 
     /// Deletes all tokens except root's, and all pending logins. Users must log in again.
     pub(super) fn delete_sessions(&mut self) {
-        self.tokens.delete_all_except(principal::ROOT);
+        self.tokens.delete_all_except(|subject| subject == principal::ROOT);
+        self.delete_logins();
+    }
+
+    pub(super) fn delete_user_sessions(&mut self) {
+        self.tokens.delete_all_except(|subject| {
+            subject == principal::ROOT || subject.starts_with(principal::ROBOT_PREFIX)
+        });
         self.delete_logins();
     }
 

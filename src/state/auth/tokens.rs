@@ -365,11 +365,11 @@ impl AuthTokens {
     }
 
     /// Deletes the tokens of all other subjects. The revocation list stays.
-    pub(super) fn delete_all_except(&mut self, subject: &str) {
+    pub(super) fn delete_all_except(&mut self, is_kept: impl Fn(&str) -> bool) {
         for _ in 0..self.subject_revocations.len() {
             self.delete_revoked(usize::MAX);
         }
-        let other_tokens = self.by_digest.iter().filter(|(_, token)| *token.subject != *subject);
+        let other_tokens = self.by_digest.iter().filter(|(_, token)| !is_kept(&token.subject));
         let other_tokens: Vec<Digest> = other_tokens.map(|(digest, _)| *digest).collect();
         for digest in &other_tokens {
             self.remove(digest);

@@ -28,7 +28,7 @@ pub(crate) struct OtherSecrets {
     pub(crate) retired: Option<Digest>,
 }
 
-/// A replaced secret that is still valid: the cluster must not lose its license between the
+/// A replaced secret that is still valid: its heartbeats must not fail between the
 /// change in the server and the change in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PreviousSecret {

@@ -142,3 +142,29 @@ fn confirming_a_restore_requires_permission() {
         "#]],
     );
 }
+
+#[test]
+fn only_the_deleted_registration_is_ended() {
+    let mut replica = ScriptReplica::default();
+    let is_ended = |replica: &ScriptReplica, id: &str, secret: &str| {
+        let state = State::from_records(replica.state.records()).unwrap();
+        let Some(muster_log::command::Kind::RecordHeartbeats(sent)) =
+            command(&format!("heartbeat {id}/{secret}")).kind
+        else {
+            panic!("not a heartbeat");
+        };
+        state.is_registration_ended(id, sent.beats[0].secret_digest.as_ref().try_into().unwrap())
+    };
+    replica.run_line("at=1 activate code=a expires=100000");
+    replica.run_line("add c1 grpc://c1:1650 secret=one");
+    assert!(!is_ended(&replica, "c1", "wrong") && !is_ended(&replica, "unknown", "one"));
+
+    replica.run_line("delete c1");
+    assert!(is_ended(&replica, "c1", "one") && !is_ended(&replica, "c1", "newer"));
+
+    replica.run_line("restore-state");
+    assert!(!is_ended(&replica, "c1", "one"), "a later registration may be lost");
+    replica.run_line("confirm-restore");
+    replica.run_line("add c1 grpc://c1:1650 secret=two");
+    assert!(!is_ended(&replica, "c1", "one"), "the ID is in use");
+}

@@ -181,7 +181,7 @@ fn a_deleted_cluster_keeps_its_figures_for_400_days() {
     assert_eq!(state.digest(), replica.state.digest());
 
     let deleted: Vec<_> = state.fleet().deleted().iter().collect();
-    assert_eq!((deleted.len(), deleted[0].deleted_at), (1, at(180)));
+    assert_eq!((deleted.len(), deleted[0].deleted_at), (2, at(180)));
     assert_eq!(deleted[0].cluster.health.timeline().totals(&(at(0)..at(300))).down.as_secs(), 60);
 
     replica.now += DAYS * DAY;

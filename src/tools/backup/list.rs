@@ -106,6 +106,7 @@ fn kind(name: BackupName) -> &'static str {
     match name.kind {
         BackupKind::Scheduled => "scheduled",
         BackupKind::Manual(_) => "manual",
+        BackupKind::Change(_) => "change",
     }
 }
 

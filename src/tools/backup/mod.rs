@@ -1,4 +1,4 @@
-//! `muster backup …`: writes, lists, verifies and restores backups. Only `run`, and `list` without
+//! `muster backup …`: writes, lists and verifies backups. Only `run`, and `list` without
 //! a destination, need a group.
 
 mod list;
@@ -7,9 +7,9 @@ mod trial;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use muster_backup::disaster_recovery::{CheckedSnapshot, RestorableSnapshot};
-use muster_backup::lineage::Predecessor;
 use muster_backup::{
-    BackupError, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery, lineage,
+    BackupError, BackupKeys, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery,
+    lineage,
 };
 use muster_base::secrets::data_key::DataKey;
 use muster_cli::client::connect::{Invocation, Server};
@@ -25,11 +25,11 @@ use muster_state::State;
 use serde::Serialize;
 
 use self::list::List;
-use super::snapshot::{RestoreTarget, warn_if_newer};
+use super::snapshot::warn_if_newer;
 
 const LATEST: &str = "latest";
 
-/// Write, list, verify and restore backups.
+/// Write, list and verify backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Backup {
     /// Make the server write and verify a backup now, with its own destination and key. Retention
@@ -46,9 +46,6 @@ pub(crate) enum Backup {
     /// Restore a backup into a temporary copy, check it with the data key, print what it contains, and
     /// remove it. This has no effect on the running group.
     Test(trial::Trial),
-    /// Create the data directory of the first replica of a new group from a backup, as `muster
-    /// snapshot restore` does.
-    Restore(Restore),
 }
 
 #[derive(Debug, Args)]
@@ -95,19 +92,6 @@ pub(crate) struct Verify {
     output: Format,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct Restore {
-    /// Name of the backup, or `latest`.
-    #[arg(value_name = "BACKUP")]
-    backup: String,
-    #[command(flatten)]
-    source: Source,
-    #[command(flatten)]
-    keys: BackupKeyFiles,
-    #[command(flatten)]
-    target: RestoreTarget,
-}
-
 pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Backup::Create(remote) => create(&remote, invocation).await,
@@ -115,7 +99,6 @@ pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), 
         Backup::List(command) => command.run(invocation).await,
         Backup::Verify(command) => command.run().await,
         Backup::Test(command) => command.run().await,
-        Backup::Restore(command) => command.run().await,
     }
 }
 
@@ -155,11 +138,11 @@ impl Run {
         let destination = parse_destination(&self.to)?;
         let cannot_write =
             |error| backup_failure(format!("cannot write a backup to {destination}"), &error);
-        let keys = self.keys.read()?;
-        let is_encrypted = keys.id().is_some();
-        let store = BackupStore::create(&destination).map_err(cannot_write)?.with_keys(keys);
+        self.keys.read()?;
+        let store = BackupStore::create(&destination).map_err(cannot_write)?;
 
         let server = self.remote.connect(invocation).await?;
+        let store = store.with_keys(keys_for_writing(&self.keys, &server).await?);
         let progress = Progress::start("taking a snapshot");
         let content = fetch_snapshot(&server, &progress).await?;
         let meta = snapshot::read_bytes("of the replica", &content).map(|it| it.meta().clone());
@@ -174,13 +157,6 @@ impl Run {
         upload.write(name, content).await.map_err(cannot_write)?;
         drop(progress);
 
-        if !is_encrypted && encrypts_backups(&server).await {
-            output::write_stderr_line(&format!(
-                "warning: {name} is not encrypted, unlike the scheduled backups: to encrypt it, \
-                 delete it and repeat the command with --backup-key-file"
-            ));
-        }
-
         let verified = read_checked(&store, name, "verifying the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
         warn_if_newer(&name.to_string(), &verified);
@@ -190,10 +166,23 @@ impl Run {
     }
 }
 
-/// Whether the server encrypts its scheduled backups. Returns false if the server does not say.
-async fn encrypts_backups(server: &Server) -> bool {
+/// The keys for a copy of the server's data. Fails if it would be readable, unlike the server's backups.
+pub(crate) async fn keys_for_writing(
+    files: &BackupKeyFiles,
+    server: &Server,
+) -> Result<BackupKeys, Failure> {
     let response = server.call(server.backup().list(ListBackupsRequest {})).await;
-    response.is_ok_and(|list| !list.key_id.is_empty())
+    // A caller who may not ask gets the reason from the request for the snapshot.
+    let id = response.map(|list| list.key_id).unwrap_or_default();
+    let keys = files.read_or_find(&id)?;
+    if keys.id().is_none() && !id.is_empty() {
+        return Err(Failure::new("nothing was written, because it would not be encrypted")
+            .cause("the server encrypts its backups, and never hands out its backup key")
+            .hint("add --backup-key-file, such as installation/keys/backup-key")
+            .hint("muster backup create makes the server write an encrypted backup")
+            .exit(Exit::Usage));
+    }
+    Ok(keys)
 }
 
 async fn fetch_snapshot(server: &Server, progress: &Progress) -> Result<Bytes, Failure> {
@@ -493,29 +482,6 @@ fn verification_json(name: BackupName, result: &Result<Summary, Defect>) -> Veri
         clusters: state.map(|it| it.clusters),
         content: state.map(|it| it.content.clone()),
         error: result.as_ref().err().map(|defect| defect.reason.clone()),
-    }
-}
-
-impl Restore {
-    async fn run(self) -> Result<(), Failure> {
-        let keys = self.keys.read()?;
-        let (store, backups) = self.source.list().await?;
-        let store = store.with_keys(keys);
-        let name = self.source.select_one(&store, &backups, &self.backup).await?;
-        let verified = load(&store, name, "reading the backup").await;
-        let verified = verified.map_err(|error| cannot_verify(name, &error))?;
-
-        output::write_stderr_line(&format!("restoring {name}"));
-        if let Some(newer) = lineage::continuation(name, &backups) {
-            output::write_stderr_line(&format!(
-                "warning: this backup was restored before, and the restored group has since \
-                 written the newer backup {newer}"
-            ));
-        }
-        if verified.is_empty() {
-            output::write_stderr_line("warning: the backup has neither a license nor clusters");
-        }
-        self.target.restore(verified, Predecessor::backup(name, &backups))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use muster_backup::disaster_recovery::{self, RestorableSnapshot, RestoreChanges};
+use muster_backup::disaster_recovery::{self, RestorableSnapshot};
 use muster_backup::lineage::Predecessor;
 use muster_base::runtime::clock;
 use muster_cli::client::remote::Format;
@@ -102,8 +102,7 @@ fn restore_temporarily(
         .map_err(|error| failed().caused_by(&error).hint("set TMPDIR to a writable directory"))?;
     let data = temporary.path().join("data");
 
-    let restored =
-        disaster_recovery::restore(backup, predecessor, &data, "test", RestoreChanges::default());
+    let restored = disaster_recovery::restore(backup, predecessor, &data, "test");
     let replicas = restored.and_then(|_| disaster_recovery::inspect_replicas(&[data]));
     let replicas = replicas.map_err(|error| failed().caused_by(&error))?;
     Ok(replicas.first().ok_or_else(failed)?.state().clone())

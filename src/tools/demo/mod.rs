@@ -324,6 +324,7 @@ impl DemoSecrets {
             for name in ["data-key", "backup-key"] {
                 write_secret(&folder.join(name), &hex::encode(entropy::bytes::<32>()))?;
             }
+            fs::create_dir_all(folder.join("backups"))?;
             // Written last: it marks the folder as complete.
             write_secret(&key, &pair.private)?;
         }

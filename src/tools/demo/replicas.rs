@@ -214,7 +214,7 @@ impl Replicas {
             .arg(self.folder.join("bootstrap-token"))
             .arg("--data-key-file")
             .arg(self.folder.join("data-key"))
-            .args(["--backup-schedule", "@hourly", "--backup-keep", "24", "--backup-to"])
+            .args(["--backup-keep", "24", "--backup-to"])
             .arg(self.folder.join("backups"))
             .arg("--backup-key-file")
             .arg(self.folder.join("backup-key"))

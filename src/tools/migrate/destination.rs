@@ -23,7 +23,7 @@ use super::{api_reader, import, plan_format};
 // Not a doc comment: clap would print it as the description of each command.
 #[derive(Debug, Args)]
 pub(super) struct Destination {
-    /// Write a snapshot for `muster snapshot restore`; the file must not exist yet.
+    /// Write a snapshot for `--restore`; the file must not exist yet.
     #[arg(long, value_name = "FILE", requires = "data_key_file", conflicts_with = "import")]
     snapshot: Option<PathBuf>,
     /// File with the data key of the new group, which encrypts the secrets in the snapshot.
@@ -101,7 +101,7 @@ impl Destination {
 
         print_root_token(plan.generated_root_token.as_deref());
         output::write_stderr_line(&format!(
-            "wrote {0}\nnext: muster snapshot restore {0} --data DIR, and start the replica with \
+            "wrote {0}\nnext: start the replicas with --restore {0} and \
              the same --data-key-file",
             file.display()
         ));
@@ -144,10 +144,8 @@ impl Destination {
         let mut plan = plan.map_err(|error| plan_failure(&error))?;
 
         if plan.omitted_clusters > 0 {
-            let when =
-                if self.import { "at their next heartbeat" } else { "after restore confirm" };
             plan.notes.push(format!(
-                "clusters that are not migrated ({}) lose their license {when}",
+                "clusters that are not migrated ({}) get no renewed license until you register them",
                 plan.omitted_clusters
             ));
         }

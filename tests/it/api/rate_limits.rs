@@ -98,7 +98,7 @@ async fn d04_failed_heartbeats_are_limited_without_a_rejection() {
     for guess in 0..10 {
         let wrong =
             heartbeat_from(&client, "192.0.2.1", "pach-1", &guess.to_string()).await.unwrap_err();
-        assert!(wrong.message().contains(ID_OR_SECRET_INVALID), "{wrong:?}");
+        assert!(wrong.message().contains("with this secret"), "{wrong:?}");
     }
     for secret in ["11", "12", &secret] {
         let refused = heartbeat_from(&client, "192.0.2.1", "pach-1", secret).await.unwrap_err();
@@ -111,7 +111,7 @@ async fn d04_failed_heartbeats_are_limited_without_a_rejection() {
     for guess in 0..10 {
         let address = format!("2001:db8::{guess:x}");
         let wrong = heartbeat_from(&client, &address, "pach-1", "guess").await.unwrap_err();
-        assert!(wrong.message().contains(ID_OR_SECRET_INVALID), "{wrong:?}");
+        assert!(wrong.message().contains("with this secret"), "{wrong:?}");
     }
     assert_rate_limited(
         &heartbeat_from(&client, "2001:db8::ffff", "pach-1", "guess").await.unwrap_err(),

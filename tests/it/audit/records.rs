@@ -331,12 +331,7 @@ async fn exported_file_is_complete_after_kills_and_replaced_after_a_restore() {
     }
     replicas.terminate(0);
     let old = fs::read_to_string(&file).unwrap();
-    let restored = replicas.folder().join("restored");
-    let to = restored.to_str().unwrap();
-    Cli::new().ok(&["snapshot", "restore", &saved, "--data", to, "--name", "r0"]);
-    replicas.set_data_folder(0, restored);
-    replicas.launch(0);
-    replicas.wait_replica_ready(0);
+    replicas.restore(0, &["--restore", &saved]);
     add(&replicas.client(0), "new", ROOT_TOKEN).await.unwrap();
     let last = wait_complete(&root_cli(&replicas, 0), &file);
     assert!(old.lines().count() > usize::try_from(last).unwrap());

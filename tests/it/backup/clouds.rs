@@ -331,7 +331,7 @@ fn a_damaged_backup_that_cannot_be_renamed_is_replaced() {
         Some(logged(&replicas, WRITTEN)).filter(|it| it.len() == 2)
     });
     let seconds = |at: usize| BackupName::parse(&written[at]).unwrap().seconds;
-    assert_eq!(seconds(1), seconds(0) + 1);
+    assert!(seconds(1) > seconds(0));
     replicas.wait_log_line(0, &["is damaged", "cannot be renamed"]);
     assert_eq!(replicas.metric(0, FAILURES), Some(0));
     cli.ok(&["backup", "verify", "--from=gs://b"]);

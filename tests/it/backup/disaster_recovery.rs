@@ -5,7 +5,6 @@
 //! blocked.
 
 use std::fs;
-use std::path::Path;
 
 use muster_proto::v1::restore_client::RestoreClient;
 use tonic::Code;
@@ -16,7 +15,6 @@ use crate::support::cli::Cli;
 use crate::support::operator::{Operator, join_replica};
 use crate::support::process::{EXIT_DAMAGED, EXIT_REJECTED};
 use crate::support::replicas::{Replicas, Setup, muster};
-use crate::support::terminal::{OUTDATED, at_terminal};
 use crate::support::{http, wait};
 
 /// The error after which a cluster deactivates its enterprise features.
@@ -41,17 +39,9 @@ async fn start_with_snapshot() -> (Replicas, String, String) {
     (replicas, copy.display().to_string(), secret)
 }
 
-/// Restores a snapshot into a new folder and restarts the replica with it.
-fn restore(replicas: &mut Replicas, cli: &Cli, file: &str, more: &[&str]) {
+fn restore(replicas: &mut Replicas, file: &str, more: &[&str]) {
     replicas.terminate(0);
-    let folder = replicas.folder().join("restored");
-    let to = folder.display().to_string();
-    let mut arguments = vec!["snapshot", "restore", file, "--data", &to, "--name", "r0"];
-    arguments.extend(more);
-    cli.ok(&arguments);
-    replicas.set_data_folder(0, folder);
-    replicas.launch(0);
-    replicas.wait_replica_ready(0);
+    replicas.restore(0, &[&["--restore", file], more].concat());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,7 +69,7 @@ async fn restored_snapshot_has_the_same_content() {
     let piped = replicas.folder().join("piped.snap").display().to_string();
     fs::write(&piped, saved.stdout).unwrap();
     assert_eq!(json(&cli.ok(&["snapshot", "verify", &piped, "-o", "json"]))["clusters"], 1);
-    restore(&mut replicas, &cli, &file, &[]);
+    restore(&mut replicas, &file, &[]);
 
     let client = replicas.client(0);
     let new = client.status().await.unwrap();
@@ -101,12 +91,12 @@ async fn restored_snapshot_has_the_same_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restored_server_rejects_no_cluster_until_it_is_confirmed() {
+async fn restored_server_rejects_no_cluster_even_after_it_is_confirmed() {
     let (mut replicas, file, secret) = start_with_snapshot().await;
     // Registered after the snapshot, so the restore loses it.
     let late = replicas.client(0).add("late", "grpc://member:2").await.unwrap();
     let cli = Cli::connected(&replicas.pachd_address(0));
-    restore(&mut replicas, &cli, &file, &[]);
+    restore(&mut replicas, &file, &[]);
     let client = replicas.client(0);
 
     client.heartbeat("kept", &secret, "2.11.6").await.unwrap();
@@ -137,31 +127,18 @@ async fn restored_server_rejects_no_cluster_until_it_is_confirmed() {
     let error = client.heartbeat("late", &late, "2.11.6").await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
 
-    let unconfirmed = cli.run(&["restore", "confirm"]);
-    assert_eq!(unconfirmed.code, 2, "{unconfirmed:?}");
-    assert!(unconfirmed.err.contains("--yes"), "{unconfirmed:?}");
-    let shown = at_terminal(&cli, "restore confirm", || {
-        let heartbeat = client.heartbeat("later", &late, "2.11.6");
-        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(heartbeat))
-            .unwrap_err();
-        "confirm"
-    });
-    assert!(shown.contains(OUTDATED) && client.status().await.unwrap().quarantined, "{shown}");
-    at_terminal(&cli, "restore confirm", || "confirm");
+    cli.ok(&["restore", "confirm"]);
     let error = client.heartbeat("late", &late, "2.11.6").await.unwrap_err();
-    assert!(error.message().contains(ID_OR_SECRET_INVALID), "{error:?}");
+    assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     client.heartbeat("kept", &secret, "2.11.6").await.unwrap();
     assert!(!client.status().await.unwrap().quarantined);
     assert!(cli.ok(&["restore", "confirm"]).contains("nothing to confirm"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_snapshots_and_used_folders_are_rejected() {
+async fn damaged_snapshots_are_rejected() {
     let (mut replicas, file, _) = start_with_snapshot().await;
     let cli = Cli::new();
-    let taken = replicas.data_folder(0).display().to_string();
-    let refused = cli.fails(&["snapshot", "restore", &file, "--data", &taken]);
-    assert!(refused.contains("not empty"), "{refused}");
     replicas.terminate(0);
 
     let copy = replicas.folder().join("copy.snap");
@@ -169,17 +146,15 @@ async fn damaged_snapshots_and_used_folders_are_rejected() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&copy, bytes).unwrap();
-    let (copy, to) =
-        (copy.display().to_string(), replicas.folder().join("to").display().to_string());
-    for arguments in [
-        &["snapshot", "verify", &copy][..],
-        &["snapshot", "inspect", &copy],
-        &["snapshot", "restore", &copy, "--data", &to],
-    ] {
+    let copy = copy.display().to_string();
+    for arguments in [&["snapshot", "verify", &copy], &["snapshot", "inspect", &copy]] {
         let ran = cli.run(arguments);
         assert_eq!(ran.code, EXIT_DAMAGED, "{arguments:?}: {ran:?}");
     }
-    assert!(!Path::new(&to).exists());
+    replicas.set_data_folder(0, replicas.folder().join("to"));
+    let mut command = replicas.command(0);
+    replicas.launch_command(0, command.args(["--restore", &copy]));
+    assert_eq!(replicas.wait_exit(0).code(), Some(EXIT_DAMAGED));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,7 +165,7 @@ async fn restore_can_drop_all_tokens_except_the_root_token() {
     let request = muster_proto::v1::SaveSnapshotRequest {};
     let file =
         replica.save_snapshot(with_token(request, ROOT_TOKEN)).await.unwrap().into_inner().path;
-    restore(&mut replicas, &Cli::new(), &file, &["--drop-tokens"]);
+    restore(&mut replicas, &file, &["--drop-tokens"]);
     let client = replicas.client(0);
     assert_eq!(who_am_i(&client, ROOT_TOKEN).await.unwrap().username, "pach:root");
     assert!(who_am_i(&client, &token).await.is_err());
@@ -289,7 +264,7 @@ async fn surviving_replica_becomes_a_new_group() {
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_secrets_are_rate_limited_during_the_quarantine() {
     let (mut replicas, file, secret) = start_with_snapshot().await;
-    restore(&mut replicas, &Cli::new(), &file, &[]);
+    restore(&mut replicas, &file, &[]);
     replicas.terminate(0);
     let mut command = replicas.command(0);
     command.args(["--limit-loopback", "--rate-limit=heartbeat-secret=3/10m"]);
@@ -305,4 +280,53 @@ async fn wrong_secrets_are_rate_limited_during_the_quarantine() {
         let checked = Code::Unavailable;
         assert_eq!(codes, [checked, checked, checked, Code::ResourceExhausted], "{id}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_group_shows_unknown_clusters_and_only_a_deletion_is_final() {
+    let (replicas, client) = Replicas::start_licensed(1).await;
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let refused = client.heartbeat("payroll", "secret", "2.11.6").await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
+    wait::until("the repair", || cli.ok(&["restore", "status"]).find("register --id=payroll"));
+    wait::until("the problem", || cli.run(&["status"]).out.find("not registered"));
+
+    let secret = client.add("payroll", "grpc://member:1").await.unwrap();
+    client.heartbeat("payroll", &secret, "2.11.6").await.unwrap();
+    assert!(!cli.ok(&["restore", "status"]).contains("payroll"));
+
+    cli.ok(&["license", "delete-cluster", "--id=payroll"]);
+    let other = client.heartbeat("payroll", "of another cluster", "2.11.6").await.unwrap_err();
+    assert_eq!(other.code(), Code::Unavailable, "{other:?}");
+    let ended = client.heartbeat("payroll", &secret, "2.11.6").await.unwrap_err();
+    assert!(ended.message().contains(ID_OR_SECRET_INVALID), "{ended:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_ends_sessions_and_suspends_robots_until_it_is_confirmed() {
+    use crate::support::auth::{self, token_info};
+
+    let mut replicas = start_with_auth(1).await;
+    let client = replicas.client(0);
+    let robot = create_robot_token(&client, "old", 0).await;
+    auth::restore(&client, token_info("user:ann@x.example", "of-ann", None)).await.unwrap();
+    who_am_i(&client, "of-ann").await.unwrap();
+    let request = with_token(muster_proto::v1::SaveSnapshotRequest {}, ROOT_TOKEN);
+    let file = client.replica.clone().save_snapshot(request).await.unwrap().into_inner().path;
+    restore(&mut replicas, &file, &[]);
+
+    let client = replicas.client(0);
+    let refused = who_am_i(&client, &robot).await.unwrap_err();
+    assert!(refused.message().contains("muster restore confirm"), "{refused:?}");
+    who_am_i(&client, &create_robot_token(&client, "new", 0).await).await.unwrap();
+    let mut service = RestoreClient::new(client.channel.clone());
+    let status = service.status(with_token(muster_proto::v1::RestoreStatusRequest {}, ROOT_TOKEN));
+    assert_eq!(status.await.unwrap().into_inner().suspended_robots, ["robot:old"]);
+
+    service
+        .confirm(with_token(muster_proto::v1::ConfirmRestoreRequest {}, ROOT_TOKEN))
+        .await
+        .unwrap();
+    who_am_i(&client, &robot).await.unwrap();
+    who_am_i(&client, "of-ann").await.unwrap_err();
 }

@@ -40,8 +40,8 @@ async fn backups_stay_readable_when_keys_are_introduced_and_rotated() {
     let manual =
         cli.ok(&["backup", "run", "--to", to, "--address", &address, "--backup-key-file", &new]);
     let without_key = cli.run(&["backup", "run", "--to=elsewhere", "--address", &address]);
-    assert_eq!(without_key.code, 0);
-    assert!(without_key.err.contains("is not encrypted"), "{without_key:?}");
+    assert_eq!(without_key.code, 2);
+    assert!(without_key.err.contains("would not be encrypted"), "{without_key:?}");
     replicas.kill(0);
     assert!(!replicas.log_text(0).contains("cannot verify"));
 

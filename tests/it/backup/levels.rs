@@ -21,18 +21,17 @@ async fn a_recovery_and_a_restore_keep_a_deferred_upgrade_pending() {
     let previous = level::NEWEST - 1;
     let (mut replicas, cli) = start_at(previous).await;
     cli.ok(&["snapshot", "save", "saved"]);
-    let recovered = replicas.data_folder(0);
-    let restored = replicas.folder().join("restored");
+    let data = format!("--data={}", replicas.data_folder(0).display());
+    let file = format!("--restore={}", cli.home().join("saved").display());
 
-    for (folder, command) in [
-        (recovered, ["recover", "force-new-group", "--survivor=r0"].as_slice()),
-        (restored, &["snapshot", "restore", "saved", "--name=r0"]),
-    ] {
+    for is_recovery in [true, false] {
         replicas.terminate(0);
-        cli.ok(&[command, &["--data", folder.to_str().unwrap()]].concat());
-        replicas.set_data_folder(0, folder);
-        replicas.launch(0);
-        replicas.wait_replica_ready(0);
+        if is_recovery {
+            cli.ok(&["recover", "force-new-group", "--survivor=r0", &data]);
+            replicas.restart(0);
+        } else {
+            replicas.restore(0, &[&file]);
+        }
 
         // The leader sets the formats before anything else, so they precede these writes.
         cli.ok(&["restore", "confirm"]);

@@ -179,6 +179,7 @@ async fn an_unreadable_destination_prevents_an_empty_group_unless_it_is_requeste
     let health = wait::until("the details", || Some(health()).filter(|it| it.contains(failing)));
     assert!(health.contains("ready: yes"), "{health}");
     fs::remove_file(site.cli.home().join("backups")).unwrap();
+    fs::create_dir(site.cli.home().join("backups")).unwrap();
     wait::until("a healthy group", || (site.status().0 == 0).then_some(()));
 }
 
@@ -259,8 +260,8 @@ async fn a_failed_restore_names_the_cause_and_can_be_corrected() {
     }
     assert_eq!(site.restores(), 1);
     assert_eq!(site.replicas.log_text(0).matches("ignoring --restore").count(), 1);
-    let data = format!("--data={}", site.replicas.data_folder(1).display());
-    site.cli.ok(&["snapshot", "restore", file, key, &data]);
+    site.launch(1, &["--restore", file, key]);
+    site.replicas.wait_ready();
 }
 
 #[tokio::test]
@@ -339,8 +340,9 @@ async fn the_commands_check_keys_and_dates_and_show_progress_only_on_a_terminal(
     fs::rename(site.backup(&older), site.backup(&ahead)).unwrap();
     let newer = site.back_up_with("b", &[]).await;
 
-    let restore = ["backup", "restore", "latest", "--from=backups", "--data=restored"];
-    for command in [&["backup", "verify", "--from=backups"][..], &restore] {
+    for command in
+        [&["backup", "verify", "--from=backups"][..], &["backup", "test", "--from=backups"]]
+    {
         let wrong = site.cli.run(&[command, &["--data-key-file=other"]].concat());
         let text = format!("{}{}", wrong.out, wrong.err);
         assert!(wrong.code == 1 && text.contains("another data key"), "{wrong:?}");
@@ -360,16 +362,15 @@ async fn the_commands_check_keys_and_dates_and_show_progress_only_on_a_terminal(
     let (muster, address) = (env!("CARGO_BIN_EXE_muster"), site.replicas.pachd_address(0));
     let line = format!(
         "export TMPDIR=/nonexistent; {muster} backup run --to=backups --address={address} && \
-         {muster} backup restore latest --from=backups --data=shown"
+         {muster} backup verify --from=backups"
     );
     let mut script = Command::new("script");
     script.args(["-qec", &line, "/dev/null"]).env("HOME", site.cli.home());
     let ran = script.current_dir(site.cli.home()).output().unwrap();
     let shown = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success(), "{shown}");
-    for step in ["writing the backup", "reading the backup: 100% of", "writing the data directory"]
-    {
+    for step in ["writing the backup", "verifying backup 1 of 1: 100% of"] {
         assert!(shown.contains(step), "{step}: {shown:?}");
     }
-    assert!(shown.contains("\x1b[K\rcreated muster"), "the line is erased: {shown:?}");
+    assert!(shown.contains("\x1b[K\rNAME"), "the line is erased: {shown:?}");
 }

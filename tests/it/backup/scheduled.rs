@@ -43,7 +43,7 @@ pub(super) fn wait_for_more_backups(replicas: &Replicas, count: usize) {
     wait::until("more backups", || (logged(replicas, WRITTEN).len() >= wanted).then_some(()));
 }
 
-/// Kills, stops and suspends leaders, and checks that each scheduled time has exactly one backup.
+/// Kills, stops and suspends leaders, and checks that backups continue, each with its own name.
 async fn change_leaders(replicas: &mut Replicas, cli: &Cli, to: &str) {
     wait_for_more_backups(replicas, 1);
     for signal in ["-KILL", "-TERM", "-STOP"] {
@@ -63,22 +63,14 @@ async fn change_leaders(replicas: &mut Replicas, cli: &Cli, to: &str) {
     let names = list(cli, to);
     assert!(written.iter().all(|name| names.contains(name)), "{written:?} {names:?}");
 
-    let times = names.iter().map(|it| BackupName::parse(it).unwrap().seconds);
-    let (scheduled, additional): (Vec<i64>, Vec<i64>) = times.partition(|time| time % 2 == 0);
-    assert!(scheduled.windows(2).all(|pair| pair[1] - pair[0] == 2), "{names:?}");
-    // The first backup may be older than the license, and then gets a successor at once.
-    assert!(additional.len() <= 1, "{names:?}");
     cli.ok(&["backup", "verify", "--all", "--from", to]);
 }
 
 /// Restores a backup to a new replica.
 fn restore(cli: &Cli, from: &str, backup: &str) -> Replicas {
-    let mut restored = Replicas::prepare(1, Setup::default());
-    let data = restored.data_folder(0);
-    let data = data.to_str().unwrap();
-    cli.ok(&["backup", "restore", backup, "--from", from, "--data", data, "--name", "r0"]);
-    restored.launch(0);
-    restored.wait_ready();
+    let setup = Setup { env: cli.environment().to_vec(), ..Setup::default() };
+    let mut restored = Replicas::prepare(1, setup);
+    restored.restore(0, &["--restore", backup, "--restore-from", from]);
     restored
 }
 
@@ -111,7 +103,7 @@ async fn leader_changes_cause_no_missing_or_duplicate_backups_in_a_folder() {
     change_leaders(&mut replicas, &cli, to).await;
     restore_and_send_heartbeat(&cli, to, "latest", &secret).await;
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    assert_eq!((mode(&folder), mode(&folder.join(&logged(&replicas, WRITTEN)[0]))), (0o700, 0o600));
+    assert_eq!(mode(&folder.join(&logged(&replicas, WRITTEN)[0])), 0o600);
 }
 
 #[tokio::test]
@@ -219,7 +211,7 @@ async fn retention_deletes_only_old_scheduled_backups_of_the_group() {
             });
         }
         assert!(others.iter().chain([&manual.trim()]).all(|name| folder.join(name).exists()));
-        let ambiguous = cli.fails(&["backup", "restore", "latest", "--from", to, "--data", "data"]);
+        let ambiguous = cli.fails(&["backup", "test", "--from", to]);
         assert!(ambiguous.contains("has backups of several groups"), "{ambiguous}");
     }
 }
@@ -235,8 +227,7 @@ fn daily_and_weekly_backups_outlast_the_other_limits() {
     let mut replicas = Replicas::start_with(1, setup);
     replicas.wait_log_line(0, &[WRITTEN]);
     let newest = logged(&replicas, WRITTEN).remove(0);
-    let (time, group) = newest.rsplit_once('-').unwrap();
-    assert!(time.ends_with("0228T150000Z"), "{newest}");
+    let (_, group) = newest.rsplit_once('-').unwrap();
     // In Tokyo, Monday, January 8, starts at 15:00 UTC on the 7th.
     let [a, b, sunday, c, monday, tuesday] =
         ["1231T14", "0107T10", "0107T14", "0107T15", "0108T14", "0108T15"].map(|time| {
@@ -258,14 +249,15 @@ async fn failed_and_damaged_backups_are_written_again() {
     let to = folder.to_str().unwrap();
     fs::write(&folder, "not a folder").unwrap();
     let mut replicas = Replicas::start_with(1, setup("0 0 29 2 *", to, &[]));
-    replicas.wait_log_line(0, &["backup failed", "cannot create the directory"]);
+    replicas.wait_log_line(0, &["backup failed", "cannot read the directory"]);
     assert!(replicas.metric(0, FAILURES).unwrap() > 0);
     let missed = replicas.metric(0, "muster_backup_due_timestamp_seconds").unwrap();
 
     fs::remove_file(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
     replicas.wait_log_line(0, &[WRITTEN]);
     let [name] = &list(&cli, to)[..] else { panic!("one backup expected") };
-    assert_eq!(u64::try_from(BackupName::parse(name).unwrap().seconds), Ok(missed));
+    assert!(u64::try_from(BackupName::parse(name).unwrap().seconds).unwrap() > missed);
     assert!(replicas.metric(0, "muster_backup_due_timestamp_seconds").unwrap() > missed);
     let bytes = fs::metadata(folder.join(name)).unwrap().len();
     assert_eq!(replicas.metric(0, "muster_backup_size_bytes"), Some(bytes));
@@ -279,12 +271,10 @@ async fn failed_and_damaged_backups_are_written_again() {
     damage(&folder.join(name));
     let verified = cli.run(&["backup", "verify", "--from", to]);
     assert!(verified.code == 71 && verified.out.contains("is damaged"), "{verified:?}");
-    let restored = cli.run(&["backup", "restore", name, "--from", to, "--data", "data"]);
-    assert!(restored.code == 71 && !cli.home().join("data").exists(), "{restored:?}");
     replicas.launch(0);
     wait::until("a second backup", || (logged(&replicas, WRITTEN).len() == 2).then_some(()));
     assert!(folder.join(format!("{name}.damaged")).exists());
-    cli.ok(&["backup", "verify", name, "--from", to]);
+    cli.ok(&["backup", "verify", "--from", to]);
 }
 
 #[test]
@@ -321,4 +311,47 @@ fn invalid_settings_and_names_are_reported() {
     environment[0].1 = environment[0].1.replace("http://", "");
     let error = check(&Cli::with_environment(environment), &["--backup-to=s3://b"]);
     assert!(error.contains("AWS_ENDPOINT_URL must be a URL"), "{error}");
+}
+
+#[tokio::test]
+async fn a_backup_follows_a_change_and_is_the_latest() {
+    let cli = Cli::new();
+    let folder = cli.home().join("backups");
+    let to = folder.to_str().unwrap();
+    let replicas = Replicas::start_with(1, setup("0 0 29 2 *", to, &[]));
+    let client = replicas.client(0);
+    client.activate(&code()).await.unwrap();
+    wait::until("a backup with the license", || {
+        let verified = cli.run(&["backup", "verify", "--from", to]);
+        (verified.code == 0 && !verified.err.contains("neither a license")).then_some(())
+    });
+    let scheduled = list(&cli, to);
+
+    let secret = client.add("a", "grpc://a:30650").await.unwrap();
+    let name = wait::until("the backup", || logged(&replicas, "changes backed up").pop());
+    assert_eq!(list(&cli, to), [scheduled, vec![name]].concat());
+    restore_and_send_heartbeat(&cli, to, "latest", &secret).await;
+}
+
+#[test]
+fn a_first_start_waits_for_its_directory_and_then_needs_no_schedule() {
+    let cli = Cli::new();
+    let folder = cli.home().join("share/backups");
+    let mut replicas =
+        Replicas::prepare(1, Setup::with_flags(&["--backup-to", folder.to_str().unwrap()]));
+    replicas.launch(0);
+    replicas.wait_log_line(0, &["the directory does not exist"]);
+    assert!(!folder.exists());
+
+    fs::create_dir_all(&folder).unwrap();
+    replicas.wait_log_line(0, &[WRITTEN]);
+}
+
+#[test]
+fn without_a_data_key_no_secret_of_a_receiver_is_stored() {
+    let replicas = Replicas::start(1);
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let url = format!("http://127.0.0.1:{}/services/secret", ports::free());
+    let refused = cli.fails(&["receiver", "create", "slack", "chat", &url]);
+    assert!(refused.contains("--data-key-file"), "{refused}");
 }

@@ -15,7 +15,6 @@ const WITHOUT_CHOICE: &[&str] = &[
     "agent",
     "auth logout",
     "auth use-auth-token",
-    "backup restore",
     "backup test",
     "backup verify",
     "bench",
@@ -39,7 +38,6 @@ const WITHOUT_CHOICE: &[&str] = &[
     "runbook",
     "serve",
     "snapshot inspect",
-    "snapshot restore",
     "snapshot verify",
     "tls",
 ];

@@ -372,10 +372,10 @@ async fn plaintext_urls_are_encrypted_once_there_is_a_data_key() {
     let (mut replicas, _) = Replicas::start_licensed(1).await;
     let operator = Operator::new(&replicas);
     let server = WebhookServer::start(|_| Some(200));
-    let (url, masked) = (format!("{}/hush", server.url), format!("{}/(secret)", server.url));
+    // Without a key, only a URL without a path is accepted.
+    let url = server.url.clone();
     let add = operator.words(&["add", "alertmanager", "am", &url]);
     wait::until("a receiver", || (operator.cli.run(&add).code == 0).then_some(()));
-    assert_eq!(operator.receiver("am")["urls"][0], masked);
     assert!(is_stored(&operator, &url));
 
     let restart = |replicas: &mut Replicas, key: &str| {
@@ -388,7 +388,7 @@ async fn plaintext_urls_are_encrypted_once_there_is_a_data_key() {
     };
     restart(&mut replicas, "a");
     replicas.wait_log_line(0, &["encrypted the URLs of a receiver"]);
-    assert!(!is_stored(&operator, "hush"));
+    assert!(!is_stored(&operator, &url));
 
     replicas.terminate(0);
     replicas.launch(0);
@@ -407,8 +407,8 @@ async fn plaintext_urls_are_encrypted_once_there_is_a_data_key() {
 
     restart(&mut replicas, "a");
     for name in ["am", "later"] {
-        assert!(operator.ok(&["test", name]).contains(&masked));
-        assert_eq!(server.requests(Some(200)).pop().unwrap().path, "/hush/api/v2/alerts");
+        assert!(operator.ok(&["test", name]).contains(&url));
+        assert_eq!(server.requests(Some(200)).pop().unwrap().path, "/api/v2/alerts");
     }
 }
 

@@ -58,9 +58,10 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     wait::until("two retries", || replicas.metric(0, failures).filter(|count| *count >= 3));
     assert_eq!(
         events(&client, "BackupFailed").await,
-        ["warning: replica r0 cannot write a backup: see its log"]
+        ["warning: replica r0 cannot write a backup: Not a directory"]
     );
     fs::remove_file(&backups).unwrap();
+    fs::create_dir(&backups).unwrap();
     let written = events(&client, "BackupSucceeded").await;
     let name = fs::read_dir(&backups).unwrap().next().unwrap().unwrap().file_name();
     assert_eq!(written, [format!(": replica r0 wrote the backup {}", name.display())]);

@@ -325,7 +325,6 @@ async fn record_management(recorder: &mut Recorder) {
     recorder.record("policy update", "p --description=updated --yes");
     recorder.record("policy list", "");
     recorder.record("policy describe", "p");
-    recorder.record("policy confirm", "--yes");
     recorder.record("cluster rotate-secrets", "lab --wait=0s");
     recorder.record("cluster ca announce", "--public --wait=0s");
     recorder.record("cluster ca cancel", "--wait=0s");
@@ -374,10 +373,8 @@ async fn record_recovery(recorder: &mut Recorder, replicas: &mut Replicas) {
     recorder.record("snapshot save", "saved.snap");
     recorder.record("snapshot inspect", "saved.snap");
     recorder.record("snapshot verify", "saved.snap");
-    recorder.record("snapshot restore", "saved.snap --data=from-snapshot");
     recorder.record("backup run", "--to=backups");
     recorder.record("backup list", "--from=backups");
-    recorder.record("backup restore", "latest --from=backups --data=from-backup");
     recorder.record("backup verify", "--from=backups");
     let key = recorder.key_flag.clone();
     recorder.record("backup test", &format!("--from=backups {key}"));

@@ -196,11 +196,9 @@ async fn d90_rejections_have_the_codes_and_texts_of_pachyderm() {
     let text = "no cluster is registered under the id \"b\"";
     assert_rejected(client.update(update("b", MEMBER)).await, Code::NotFound, text);
     for id in ["a", "b"] {
-        let text = format!(
-            "got 0, want 1 for cluster id \"{id}\": rpc error: code = Unimplemented desc = \
-             cluster ID or secret is not valid"
-        );
-        assert_rejected(client.heartbeat(id, "wrong", "9.9.9").await, Code::Unimplemented, &text);
+        let refused = client.heartbeat(id, "wrong", "9.9.9").await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unavailable);
+        assert!(refused.message().contains("with this secret"), "{refused:?}");
     }
     let row = client.cluster("a").await.unwrap().unwrap();
     assert_eq!((row.version.as_str(), row.last_heartbeat), ("unknown", None));

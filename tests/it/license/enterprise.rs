@@ -63,8 +63,8 @@ async fn registration_needs_an_address_and_the_right_secret() {
     assert!(rejected.message().contains(text), "{rejected:?}");
     let rejected =
         client.activate_enterprise(SELF_ADDRESS, "localhost", "wrong").await.unwrap_err();
-    assert_eq!(rejected.code(), Code::Unimplemented);
-    assert!(rejected.message().contains("cluster ID or secret is not valid"), "{rejected:?}");
+    assert_eq!(rejected.code(), Code::Unavailable);
+    assert!(rejected.message().contains("with this secret"), "{rejected:?}");
     assert_eq!(client.enterprise_state().await.unwrap(), State::None);
     let rejected = client.auth.clone().activate(ActivateRequest::default()).await.unwrap_err();
     assert!(rejected.message().starts_with("Pachyderm Enterprise is not active"), "{rejected:?}");

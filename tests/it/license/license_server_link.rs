@@ -35,8 +35,8 @@ async fn enterprise_state_follows_another_license_server() {
     let address = upstream.pachd_address(0);
 
     let rejected = client.activate_enterprise(&address, "other", "wrong").await.unwrap_err();
-    assert_eq!(rejected.code(), Code::Unimplemented);
-    assert!(rejected.message().contains("cluster ID or secret is not valid"), "{rejected:?}");
+    assert_eq!(rejected.code(), Code::Unavailable);
+    assert!(rejected.message().contains("with this secret"), "{rejected:?}");
     assert_eq!(client.enterprise_state().await.unwrap(), State::None);
 
     client.activate_enterprise(&address, "other", &secret).await.unwrap();

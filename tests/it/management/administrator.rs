@@ -36,10 +36,8 @@ impl Administrator {
 
     /// Replaces the replica with one that is restored from this file.
     pub(super) fn restore(&mut self, snapshot: &str) {
-        self.replicas.kill(0);
-        self.ok(&format!("snapshot restore {snapshot} --data restored --name r0"));
-        self.replicas.set_data_folder(0, self.cli.home().join("restored"));
-        self.replicas.restart(0);
+        let file = self.cli.home().join(snapshot);
+        self.replicas.restore(0, &["--restore", file.to_str().unwrap()]);
     }
 
     pub(super) fn run(&self, line: &str) -> CommandOutput {

@@ -295,12 +295,7 @@ async fn check_restore(replicas: &mut Replicas, pachd: &TestPachd, agent: &mut R
     management.lock_user(root(lock)).await.unwrap();
     wait_shown(&client.channel, "the lock", |it| it.policies_applied && it.locks_applied).await;
 
-    replicas.kill(0);
-    let (file, folder) = (saved.into_inner().path, replicas.folder().join("restored"));
-    let data = folder.to_str().unwrap();
-    Cli::new().ok(&["snapshot", "restore", &file, "--data", data, "--name", "r0"]);
-    replicas.set_data_folder(0, folder);
-    replicas.restart(0);
+    replicas.restore(0, &["--restore", &saved.into_inner().path]);
     let channel = replicas.client(0).channel;
     wait_shown(&channel, "the newer state", |it| it.has_newer_state).await;
 

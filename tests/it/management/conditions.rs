@@ -243,6 +243,6 @@ async fn repeating_an_enrollment_that_a_restore_has_lost_grants_no_removed_role(
     agent.launch();
     admin.wait_json("cluster describe a", "/management/has_newer_state", true);
     assert!(pachd.roles("", ANN).is_empty());
-    admin.ok("policy confirm --yes");
+    admin.ok("restore confirm --yes");
     wait::until("the role", || (pachd.roles("", ANN) == ["clusterAdmin"]).then_some(()));
 }

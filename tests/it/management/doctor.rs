@@ -123,7 +123,7 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
     let flags =
         |zone: &str, to: &str| format!("--zone {zone} --backup-schedule @yearly --backup-to {to}");
     admin.relaunch(0, "");
-    admin.wait_finding("backups", "--backup-schedule @hourly");
+    admin.wait_finding("backups", "--backup-to");
     admin.relaunch(0, &flags("a", &admin.replicas.data_folder(0).join("b").to_string_lossy()));
     admin.wait_finding("backups", "in the data folder");
     admin.wait_finding("backups", "more than a week");

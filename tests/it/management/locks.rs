@@ -134,12 +134,10 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
 /// The snapshot is from before the lock of Bob.
 fn restore_loses_a_lock(admin: &mut Administrator) {
     admin.restore("saved.snap");
-    admin.wait_json("user list-locks", "/lost", json!(["user:bob@x.example"]));
-    admin.fails("user list-locks", 0, "a restore has lost the locks of user:bob@x.example");
-    assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
-    let plan = admin.ok("policy confirm --dry-run");
-    assert!(plan.contains("replace the newer ones in") && !plan.contains("try:"), "{plan}");
-    admin.run("user lock bob@x.example --wait 0s");
+    wait::until("the adopted lock", || {
+        admin.run("user list-locks -o json").out.find("through a restore")
+    });
+    assert!(admin.ok("restore confirm --dry-run").contains("plan: "));
     assert_eq!(admin.json("user list-locks")["lost"], json!([]));
 }
 
@@ -162,7 +160,9 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     admin.replicas.kill(0);
     admin.replicas.set_data_folder(0, old_disk);
     admin.replicas.restart(0);
-    admin.wait_json("user list-locks", "/lost", json!(["user:bob@x.example"]));
+    wait::until("the adopted lock", || {
+        admin.run("user list-locks -o json").out.find("through a restore")
+    });
     wait::until("the incident", || admin.ok("incident list -o json").find("the agent of a shows"));
     assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
 

@@ -33,7 +33,7 @@ async fn no_removed_role_returns_without_being_shown() {
     assert!(admin.ok(&format!("{unrelated} --dry-run")).contains(REPLACED), "before any report");
     agent.launch();
     admin.wait_json("cluster describe a", "/management/has_newer_state", true);
-    for command in [&unrelated, "policy confirm"] {
+    for command in [&unrelated, "restore confirm"] {
         let shown = at_terminal(&admin.cli, command, || "n");
         for line in [
             "Policy old grants clusterAdmin to group:old in 1 cluster: a",
@@ -45,9 +45,9 @@ async fn no_removed_role_returns_without_being_shown() {
     }
     admin.fails("cluster label a team-", 0, "changes no roles in 1 cluster: a");
     admin.with_roles("fleetViewer", || {
-        admin.fails("policy confirm --dry-run", 0, "no effects are shown");
+        admin.fails("restore confirm --dry-run", 0, "no effects are shown");
     });
-    let shown = at_terminal(&admin.cli, "policy confirm", || {
+    let shown = at_terminal(&admin.cli, "restore confirm", || {
         admin.ok("cluster label a team=hr");
         "y"
     });

@@ -52,7 +52,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
     admin.wait_json("cluster describe b", "/management/drift/0/kind", "repaired");
     assert_eq!(b.roles("lab", DATA), ["projectViewer"]);
 
-    transcript.run("policy delete readers --yes").run("policy confirm --yes");
+    transcript.run("policy delete readers --yes").run("restore confirm --yes");
     wait_roles(&b, "lab", &[]);
     expect![[r#"
         $ policy create readers --principal group:data -l team=data --role repoReader,debugger --dry-run
@@ -145,11 +145,8 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         * Policy readers withdraws projectViewer on project lab from group:data in 1 cluster: b
         policy readers is removed
         2| server: SERVER (context test)
-        $ policy confirm --yes
-        no policies
-
-        plan: no agent reports newer policies
-        the policies are confirmed
+        $ restore confirm --yes
+        nothing to confirm
         2| server: SERVER (context test)
     "#]].assert_eq(&transcript.text);
 }

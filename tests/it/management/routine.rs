@@ -29,9 +29,7 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     assert_eq!(admin.json("backup test --from backups --data-key-file key")["clusters"], 1);
     admin.fails("backup test --from backups --data-key-file other", 1, "could not be restored");
 
-    let copy = admin.replicas.data_folder(1);
-    admin.ok(&format!("backup restore latest --from backups --name r1 --data {}", copy.display()));
-    admin.relaunch(1, &format!("{settings} --drill"));
+    admin.relaunch(1, &format!("{settings} --drill --restore latest"));
     let drill = format!("--address {}", admin.replicas.pachd_address(1));
     wait::until("its incident", || admin.ok(&format!("incident list {drill}")).find("restore"));
     assert!(admin.run(&format!("status {drill}")).out.contains("in drill mode"));

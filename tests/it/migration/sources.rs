@@ -69,10 +69,7 @@ fn assert_listed(ran: &CommandOutput, what: &str, reason: &str) {
 /// Starts a replica from the file `migrated.snap`.
 fn start_restored(cli: &Cli, flags: &[&str]) -> Replicas {
     let mut replicas = Replicas::prepare(1, setup(cli, flags));
-    let data = format!("--data={}", replicas.data_folder(0).display());
-    cli.ok(&["snapshot", "restore", "migrated.snap", &data, "--name=r0"]);
-    replicas.launch(0);
-    replicas.wait_ready();
+    replicas.restore(0, &["--restore", cli.home().join("migrated.snap").to_str().unwrap()]);
     replicas
 }
 
@@ -249,6 +246,9 @@ async fn a_snapshot_of_the_databases_replaces_the_server() {
     let replicas = start_restored(&cli, &[]);
     assert_eq!(replicas.client(0).inspect().await.unwrap().deployment_id, "es-deployment");
     assert_eq!(groups_of(&replicas, USER_TOKEN).await, ["group:operators"]);
+    let admin = Cli::connected(&replicas.pachd_address(0));
+    use_token(&admin, &upstream_text("root-token"));
+    admin.ok(&["restore", "confirm", "--yes"]);
     assert_migrated(&replicas, directory.is_some()).await;
 }
 
@@ -315,7 +315,7 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
     };
     // `google.json` exists here, but only the operator chooses what is read.
     expect![[r#"
-        connector 9 atlassian-crowd
+        connector 9 atlassian-crowd, authproxy, bitbucket-cloud, gitea, gitlab, keystone, linkedin, microsoft, …
         connector github its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
         connector google its configuration refers to files: copy them, and add --connector-file google.json=FILE
         connector ldap its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE --connector-file /dexcreds/key.pem=FILE
@@ -559,10 +559,16 @@ async fn the_api_of_a_server_is_migrated_without_unknown_secrets() {
     let restored = start_restored(&cli, &["--allow-mock-connectors"]);
     let client = restored.client(0);
     assert_eq!(who_am_i(&client, root.unwrap()).await.unwrap().username, "pach:root");
-    assert_eq!(who_am_i(&client, &robot).await.unwrap().username, "robot:ci");
     client.heartbeat("emea", "secret-of-emea", "2.11.6").await.unwrap();
+    who_am_i(&client, &robot).await.unwrap_err();
+    let confirmation = with_token(muster_proto::v1::ConfirmRestoreRequest {}, root.unwrap());
+    muster_proto::v1::restore_client::RestoreClient::new(client.channel.clone())
+        .confirm(confirmation)
+        .await
+        .unwrap();
+    assert_eq!(who_am_i(&client, &robot).await.unwrap().username, "robot:ci");
     let unknown = client.heartbeat("apac", "secret-of-apac", "2.11.6").await.unwrap_err();
-    assert_eq!(unknown.code(), tonic::Code::Unavailable, "the quarantine protects it");
+    assert_eq!(unknown.code(), tonic::Code::Unavailable, "it keeps its license");
     wait_for_keys(&restored).await;
     let code = sign_in(&restored, &authorization_query("app", "openid", &[])).await;
     assert_eq!(redeem_code(&restored, 0, "app", &code.query_parameter("code")).await.status, 200);

@@ -158,10 +158,11 @@ async fn changed_files_apply_without_a_restart() {
     who_am_i(&client, ROOT_TOKEN).await.unwrap_err();
 }
 
-/// A server as the Helm chart starts it without a license: auth is activated by hand.
+/// A server with a root token file, which does not activate auth itself.
 async fn activated_by_hand(file: &Path) -> Replicas {
     let flag = format!("--variable-file=AUTH_ROOT_TOKEN={}", file.display());
-    let replicas = Replicas::start_with(1, Setup::with_flags(&[&flag]));
+    let env = vec![("ACTIVATE_AUTH".to_owned(), "false".to_owned())];
+    let replicas = Replicas::start_with(1, Setup { env, ..Setup::with_flags(&[&flag]) });
     activate_auth(&replicas.client(0)).await;
     replicas
 }

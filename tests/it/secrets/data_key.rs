@@ -365,7 +365,7 @@ async fn replica_without_the_data_key_rejects_only_requests_that_need_it() {
     assert_undecryptable(&keyless.heartbeat("a", &secret, "2.11.6").await.unwrap_err());
     assert_undecryptable(&keyless.license().await.unwrap_err());
     let wrong = keyless.heartbeat("a", "wrong", "2.11.6").await.unwrap_err();
-    assert!(wrong.message().contains("cluster ID or secret is not valid"), "{wrong:?}");
+    assert!(wrong.message().contains("with this secret"), "{wrong:?}");
     first.activate_enterprise("grpc://localhost:1653", "a", &secret).await.unwrap();
     assert_eq!(keyless.enterprise_state().await.unwrap(), State::Active);
     assert_eq!(keyless.clusters().await.unwrap().len(), 1);

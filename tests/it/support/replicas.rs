@@ -43,6 +43,26 @@ pub(crate) struct Replicas {
     setup: Setup,
 }
 
+/// As an operator does before the start. A folder without its parent stays missing, like an unmounted share.
+fn create_backup_folder(command: &Command) {
+    let variable = command.get_envs().find(|(name, _)| *name == "MUSTER_BACKUP_TO");
+    let mut folder = variable.and_then(|(_, value)| value?.to_str());
+    let mut arguments = command.get_args().filter_map(std::ffi::OsStr::to_str);
+    while let Some(argument) = arguments.next() {
+        if argument == "--backup-to" {
+            folder = arguments.next();
+        } else {
+            folder = argument.strip_prefix("--backup-to=").or(folder);
+        }
+    }
+    if let Some(folder) =
+        folder.filter(|folder| !folder.contains("://") && !folder.starts_with("/proc/"))
+    {
+        let base = command.get_current_dir().map(PathBuf::from).unwrap_or_default();
+        drop(fs::create_dir(base.join(folder)));
+    }
+}
+
 pub(crate) struct Replica {
     pub(crate) name: String,
     pub(crate) grpc: u16,
@@ -259,6 +279,7 @@ impl Replicas {
     }
 
     pub(crate) fn launch_command(&mut self, at: usize, command: &mut Command) {
+        create_backup_folder(command);
         let log = self.log_path(at);
         let process = Process::spawn(&self.members[at].name, command, &log);
         self.members[at].process = Some(process);
@@ -323,6 +344,16 @@ impl Replicas {
     pub(crate) fn wait_exit(&mut self, at: usize) -> ExitStatus {
         let mut process = self.members[at].process.take().unwrap();
         process.wait()
+    }
+
+    /// Replaces a replica with a new group of one, which it restores with these flags into a new folder.
+    pub(crate) fn restore(&mut self, at: usize, flags: &[&str]) {
+        self.kill(at);
+        let folder = tempfile::tempdir_in(self.folder.path()).unwrap().keep();
+        self.set_data_folder(at, folder.join("restored"));
+        let mut command = self.command_without_peers(at);
+        self.launch_command(at, command.args(flags));
+        self.wait_replica_ready(at);
     }
 
     pub(crate) fn restart(&mut self, at: usize) {

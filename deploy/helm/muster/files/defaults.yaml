@@ -141,16 +141,16 @@ outboundProxy:
   url: ""
   exceptions: ""
 backup:
-  schedule: ""
+  schedule: "@hourly"
   timeZone: ""
   to: ""
   keep: null
   maxAge: ""
-  keepDaily: 0
-  keepWeekly: 0
+  keepDaily: 14
+  keepWeekly: 8
   existingClaim: ""
   encryption:
-    enabled: false
+    enabled: true
     existingSecret: ""
     previousKey: false
   s3:
@@ -168,6 +168,9 @@ restore:
   backup: ""
   from: ""
   existingClaim: ""
+  dropTokens: false
+  resetClock: false
+  lostDataKey: false
 settings: {}
 persistence:
   size: 10Gi

@@ -74,6 +74,11 @@ An installation keeps its choice, so that scaling restarts no pod.
 {{ .Values.peerTLS.secretName | default (printf "%s-peer-tls" (include "muster.name" .)) }}
 {{- end -}}
 
+{{/* Only a release that writes or restores backups needs their key. */}}
+{{- define "muster.usesBackupKey" -}}
+{{- if and .Values.backup.encryption.enabled (or .Values.backup.to .Values.restore.from (hasPrefix "/" .Values.restore.backup)) }}true{{ end -}}
+{{- end }}
+
 {{- define "muster.backupSecret" -}}
 {{ .Values.backup.encryption.existingSecret | default (printf "%s-backup" (include "muster.name" .)) }}
 {{- end -}}

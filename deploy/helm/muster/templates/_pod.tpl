@@ -122,7 +122,7 @@ spec:
         {{- if include "muster.hasSharedTLS" . }}
         - {name: shared-tls, mountPath: /etc/muster/shared-tls, readOnly: true}
         {{- end }}
-        {{- if .Values.backup.encryption.enabled }}
+        {{- if include "muster.usesBackupKey" . }}
         - {name: backup-keys, mountPath: /etc/muster/backup-keys, readOnly: true}
         {{- end }}
         {{- if $hasTrust }}
@@ -166,7 +166,7 @@ spec:
     - name: shared-tls
       secret: {secretName: {{ include "muster.sharedTLSSecret" . | quote }}, defaultMode: 288}
     {{- end }}
-    {{- if .Values.backup.encryption.enabled }}
+    {{- if include "muster.usesBackupKey" . }}
     - name: backup-keys
       secret:
         secretName: {{ include "muster.backupSecret" . | quote }}

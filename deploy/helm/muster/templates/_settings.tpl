@@ -72,7 +72,7 @@ issuer-ca: /etc/muster/trust/issuer-ca.crt
 allow-mock-connectors: true
 {{- end }}
 
-{{- with .Values.backup.schedule }}
+{{- with and .Values.backup.to (.Values.backup.schedule | default "@hourly") }}
 backup-schedule: {{ print (and $.Values.backup.timeZone (printf "CRON_TZ=%s " $.Values.backup.timeZone)) . | quote }}
 {{- end }}
 backup-to: {{ .Values.backup.to | quote }}
@@ -82,7 +82,7 @@ backup-keep: {{ .Values.backup.keep | int | quote }}
 backup-max-age: {{ .Values.backup.maxAge | quote }}
 backup-keep-daily: {{ .Values.backup.keepDaily | int }}
 backup-keep-weekly: {{ .Values.backup.keepWeekly | int }}
-{{- if .Values.backup.encryption.enabled }}
+{{- if include "muster.usesBackupKey" . }}
 backup-key-file:
   - /etc/muster/backup-keys/backup-key
   {{- if .Values.backup.encryption.previousKey }}
@@ -92,6 +92,15 @@ backup-key-file:
 {{- /* While no pod is ready, a StatefulSet replaces only the last one. That one restores, and the others join it. */}}
 restore: {{ .Values.restore.backup | quote }}
 restore-from: {{ .Values.restore.from | quote }}
+{{- if .Values.restore.dropTokens }}
+drop-tokens: true
+{{- end }}
+{{- if .Values.restore.resetClock }}
+reset-clock: true
+{{- end }}
+{{- if .Values.restore.lostDataKey }}
+lost-data-key: true
+{{- end }}
 {{- end -}}
 
 {{/* Variables that are not settings, as YAML. Empty ones are not rendered. */}}

@@ -145,9 +145,6 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- end -}}
 
 {{- define "muster.validateBackups" -}}
-{{- if and .backup.schedule (not .backup.to) -}}
-  {{- fail "backup.schedule needs backup.to" -}}
-{{- end -}}
 {{- if ne (hasPrefix "/" .backup.to) (not (empty .backup.existingClaim)) -}}
   {{- fail "a folder in backup.to and backup.existingClaim must be set together" -}}
 {{- end -}}
@@ -157,7 +154,7 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- if and .restore.backup (include "muster.onlyJoins" (dict "Values" .)) -}}
   {{- fail "restore.backup excludes group.joinAddress: set it in the release that creates the group" -}}
 {{- end -}}
-{{- if and .restore.backup (ne (lower .restore.backup) "none") (not .restore.from) (not .backup.to) -}}
+{{- if and .restore.backup (ne (lower .restore.backup) "none") (not (hasPrefix "/" .restore.backup)) (not .restore.from) (not .backup.to) -}}
   {{- fail "restore.backup needs restore.from or backup.to" -}}
 {{- end -}}
 {{- $isFolder := hasPrefix "/" .restore.from -}}

@@ -93,7 +93,9 @@ fn entries<'a>(
     let mut deleted = Vec::new();
     for DeletedCluster { id, cluster, last_heartbeat, deleted_at } in state.fleet().deleted().iter()
     {
-        let has_existed = cluster.created_at < period.end && *deleted_at > period.start;
+        let has_existed = *last_heartbeat != LogTime::NEVER
+            && cluster.created_at < period.end
+            && *deleted_at > period.start;
         if request.with_deleted && has_existed && id.as_ref() > request.page_token.as_str() {
             deleted.push(Entry {
                 id,

@@ -27,6 +27,7 @@ use tonic::Status;
 
 use super::{ManagementService, View, client_secrets};
 use crate::dry_run::DryRun;
+use crate::middleware::admission::suspended_token;
 use crate::repetition;
 
 const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
@@ -73,15 +74,26 @@ fn enroll_command(
     let find_token =
         |digest: &Bytes| state.management().enrollment_tokens().find(digest, server.now());
     // An agent's token has usually ended by the time that one of its addresses changes.
-    let by_agent =
-        request.by_agent && token.as_ref().is_none_or(|digest| find_token(digest).is_err());
+    let is_usable = |digest: &Bytes| {
+        find_token(digest).is_ok_and(|it| !state.is_enrollment_token_suspended(it))
+    };
+    let by_agent = request.by_agent && !token.as_ref().is_some_and(is_usable);
 
     let has_reusable_token = if by_agent {
         token = None;
         false
     } else if let Some(digest) = &token {
-        find_token(digest).map_err(CallError::Rejected)?.is_reusable
+        let found = find_token(digest).map_err(CallError::Rejected)?;
+        if state.is_enrollment_token_suspended(found) {
+            return Err(suspended_token());
+        }
+        found.is_reusable
     } else {
+        // The RPC is open, so its admission has not checked this.
+        let caller = state.authenticate(Some(&call.caller), server.now());
+        if caller.is_ok_and(|token| state.is_token_suspended(token)) {
+            return Err(suspended_token());
+        }
         let rule = access_rule(&Kind::AddCluster(AddCluster::default()));
         state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
         false

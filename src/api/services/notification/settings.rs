@@ -111,6 +111,10 @@ pub(super) fn to_message(settings: &ReceiverSettings, urls: Vec<String>) -> Noti
     }
 }
 
+fn is_secret(url: &str) -> bool {
+    url != PAGERDUTY_URL && Url::parse(url).is_ok_and(|url| receiver_url::has_secret_part(&url))
+}
+
 /// Checks the URLs of a request, and encrypts them if the group can. A URL that `List` shows for this
 /// receiver means the stored one, so that clients can send back what they have read.
 pub(super) fn stored_urls(
@@ -133,6 +137,12 @@ pub(super) fn stored_urls(
             check_receiver_url(given.kind(), url)
                 .map_err(|reason| Status::invalid_argument(format!("invalid URL: {reason}")))?;
             limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
+            if key.is_none() && !stored.contains(url) && is_secret(url) {
+                return Err(Status::failed_precondition(
+                    "the path or query of a receiver's URL is a secret, and this replica has no data key \
+                     to encrypt it: give every replica the same --data-key-file",
+                ));
+            }
             url.clone()
         };
 

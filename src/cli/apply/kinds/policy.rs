@@ -140,7 +140,6 @@ impl Kind for Policy {
             if_version: String::new(),
         };
         let mut change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
-        if !change.fields.is_empty() {}
         if let Some(end) = end
             && change.fields.iter().any(|it| it.field == "until")
         {

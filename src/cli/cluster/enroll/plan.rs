@@ -335,7 +335,7 @@ impl Enrollment<'_> {
                 Err(Failure::new(format!("{owner} belongs to another cluster"))
                     .cause(format!("its deployment ID is {other}, but pachd has {deployment_id}"))
                     .hint("choose another ID")
-                    .hint("if the cluster was reinstalled, set --force; a cluster that still runs under this ID then loses its license and its logins"))
+                    .hint("if the cluster was reinstalled, set --force; a cluster that still runs under this ID then loses its logins, and gets no renewed license"))
             }
             other => Ok(other.is_some()),
         }

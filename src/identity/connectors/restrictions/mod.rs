@@ -23,6 +23,7 @@ const GROUP_PREFIX: &str = "groupPrefix";
 pub const UNVERIFIED: &str = "the identity provider has not verified the e-mail address";
 
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(super) struct Restrictions {
     /// Allowed domains of e-mail addresses; empty for any.
     domains: Vec<AllowedDomain>,

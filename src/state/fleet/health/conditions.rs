@@ -13,7 +13,7 @@ pub(crate) const CONDITIONS: [(Kind, &str, &str); 14] = [
     (Kind::Token, "token", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that with its root token, and give the agent the new credentials."),
     (Kind::Deployment, "deployment", "Run only one agent with these credentials, and enroll a copy of the cluster with its own ID. If the cluster was reinstalled, give the agent a new enrollment token."),
     (Kind::License, "license", "Give the agent a new enrollment token, with which it registers pachd again. If you have enrolled the cluster by hand, repeat that."),
-    (Kind::Restore, "restore", "Lock or unlock each user that muster user list-locks names as lost, and run muster policy confirm."),
+    (Kind::Restore, "restore", "Run muster restore status, which lists the steps that are left."),
     (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
     (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
     (Kind::Login, "login", "Give the agent --replace-login (in Helm, enrollment.replaceLogin) and a new enrollment token. If you have enrolled the cluster by hand, repeat that with --replace-login."),

@@ -52,7 +52,13 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         name: backup.name.clone(),
         time: context.relative(backup.written),
         size: format!("{} KiB", number(backup.bytes.div_ceil(1024))),
-        origin: if backup.manual { "Manual" } else { "Scheduled" },
+        origin: if backup.manual {
+            "Manual"
+        } else if backup.after_change {
+            "After a change"
+        } else {
+            "Scheduled"
+        },
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
     Ok(context.show(&Backups {

@@ -61,6 +61,7 @@ impl Installation {
             ["--allow-mock-connectors", "--heartbeat-grace=1s", "--connector-check-interval=1s"];
         let replicas = Replicas::prepare(3, Setup::with_flags(&flags));
         fs::write(replicas.folder().join("key"), "the data key".repeat(4)).unwrap();
+        fs::create_dir(replicas.folder().join("backups")).unwrap();
         let mut disks = Vec::new();
         match fault {
             Fault::LowDisk => {
@@ -259,7 +260,7 @@ impl Installation {
             let error =
                 self.replicas.client(2).heartbeat(&id, "wrong", "2.11.6").await.unwrap_err();
             let is_rejected =
-                error.message().contains("not valid") || error.message().contains("decrypt");
+                error.message().contains("with this secret") || error.message().contains("decrypt");
             if is_rejected { Ok(()) } else { Err(error) }
         })
         .await;

@@ -1,6 +1,6 @@
 //! The ordinary ways to end access, as users and administrators type them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use muster_base::runtime::clock::{Clock as _, SystemClock, to_message};
 
 use super::accounts::{set_user, start};
 use super::site::Site;
@@ -30,8 +30,8 @@ async fn a_token_lasts_12_hours_if_no_directory_is_followed() {
     let (site, provider) = start(1).await;
     let token = sign_in(&site, &provider, "ann").await;
     let expiry = who_am_i(&site.replicas.client(0), &token).await.unwrap().expiration.unwrap();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-    assert!(u64::try_from(expiry.seconds).unwrap() <= now + 12 * 3600 + 60);
+    let now = to_message(SystemClock.now()).seconds;
+    assert!(expiry.seconds <= now + 12 * 3600 + 60);
 }
 
 #[tokio::test]
@@ -154,4 +154,18 @@ async fn a_command_that_ends_no_access_exits_with_7() {
     site.admin.ok(&["auth", "revoke", "--user", "user:anne@example.com"]);
     site.admin.ok(&["user", "unlock", "anne@example.com"]);
     assert!(is_valid(&site, &ann).await);
+}
+
+#[tokio::test]
+async fn the_users_of_a_deleted_connector_have_no_roles_through_groups() {
+    let (site, provider) = start(1).await;
+    set_user(&provider, "ann", "ann@example.com", true);
+    provider.update(|state| state.claims["groups"] = serde_json::json!(["staff"]));
+    site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
+    site.admin.ok(&["auth", "set", "enterprise", "debugger", "group:staff"]);
+    let review = || site.admin.ok(&["access", "list"]);
+    assert!(review().contains("user:ann@example.com"), "{}", review());
+
+    site.admin.ok(&["connector", "delete", "company", "--yes"]);
+    assert!(!review().contains("user:ann@example.com"), "{}", review());
 }

@@ -537,7 +537,7 @@ groups:
             the new one.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificatereloadfailed
 
-  # Scheduled backups. Without --backup-schedule, their metrics do not exist.
+  # Scheduled backups. Without --backup-to, their metrics do not exist.
   - name: muster-backups
     rules:
       - alert: MusterBackupMissing

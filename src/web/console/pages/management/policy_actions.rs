@@ -187,7 +187,7 @@ fn plan_page<'a>(
 pub(in crate::console) async fn confirm(context: &RequestContext) -> Outcome {
     let found = api(context).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
-    let mut form = Form::new(context, "Confirm the policies", muster("policy confirm"), PATH);
+    let mut form = Form::new(context, "Confirm the policies", muster("restore confirm"), PATH);
     if context.may(rpcs::MANAGEMENT_CONFIRM_POLICIES) {
         form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
     }
