@@ -120,11 +120,11 @@ def read_root_token(release):
 
 
 def go_back_to(release, backup):
-    """Runs the commands for Kubernetes in "Go back to a backup", with the values that the release has now."""
+    """Runs the commands for Kubernetes in "Restore a group", with the values that the release has now."""
     release.write("muster.yaml", yaml.dump({name: it for name, it in release.values.items() if name != "restore"}))
-    for step in commands("### Go back to a backup", RECOVERY):
-        if step.startswith(("kubectl", "helm")):
-            run(release, step.replace("$backup", backup))
+    for step in commands("## Restore a group", RECOVERY):
+        if step.startswith(("kubectl", "helm")) and "get secret" not in step:
+            run(release, step.replace("=latest", f"={backup}"))
     release.end_quarantine()
 
 

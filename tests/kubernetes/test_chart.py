@@ -227,12 +227,14 @@ def test_optional_variables_are_rendered_only_if_set():
 
     assert of("default") == {}
     assert of("platform")["MUSTER_BACKUP_KEEP"] == "0"
+    assert "MUSTER_BACKUP_KEEP_DAILY" not in of("platform"), "the server refuses it beside keep: 0"
     assert of("observers") == {"MUSTER_REGION": "us", "MUSTER_ZONE": "us-1", "MUSTER_ROLE": "observer"}
     assert of("backup-s3") == {
         "MUSTER_BACKUP_SCHEDULE": "0 */6 * * *",
         "MUSTER_BACKUP_TO": "s3://backups/muster",
         "MUSTER_BACKUP_KEEP": "28",
         "MUSTER_BACKUP_MAX_AGE": "30d",
+        "MUSTER_BACKUP_KEY_FILE": "/etc/muster/backup-keys/backup-key",
         "AWS_ENDPOINT_URL": "http://s3.example:9000",
         "AWS_ALLOW_HTTP": "true",
         "AWS_REGION": "eu-1",

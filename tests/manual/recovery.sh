@@ -47,7 +47,8 @@ wait_for_voters() {
 }
 
 check_group() {
-  muster replica list && muster restore status | grep 'not in quarantine'
+  # A restore moves the group's time some seconds ahead of the clocks.
+  eventually muster replica list && muster restore status | grep 'not in quarantine'
 }
 
 back_up() {

@@ -232,7 +232,7 @@ def add_receivers(group, monitoring):
     test = subprocess.run([group.muster, "receiver", "test", "office"], env=group.environment, capture_output=True)
     assert test.returncode == 1 and b"SMTP login failed with status 535" in test.stdout, test
     password.write_text(mail_server.PASSWORD)
-    group.run("receiver", "update", *office)
+    group.run("receiver", "create", *office, "--replace")
 
 
 def both_sources(group, monitoring, processes):

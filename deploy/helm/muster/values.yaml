@@ -269,8 +269,8 @@ outboundProxy:
   exceptions: ""
 
 backup:
-  # A cron expression, or an interval such as `@every 6h`. Backups are written only if `to` is set.
-  schedule: "@hourly"
+  # A cron expression, or an interval such as `@every 6h`. Default: `@hourly`. Backups are written if `to` is set.
+  schedule: ""
   # Of the schedule, such as Europe/Berlin. Default: UTC.
   timeZone: ""
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the folder at which existingClaim is mounted. While
@@ -280,9 +280,9 @@ backup:
   keep: null
   # A duration, such as 30d.
   maxAge: ""
-  # Also keep the last backup of so many days and weeks.
-  keepDaily: 14
-  keepWeekly: 8
+  # Also keep the last backup of so many days and weeks. Defaults: 14 and 8.
+  keepDaily: null
+  keepWeekly: null
   # A PersistentVolumeClaim with ReadWriteMany.
   existingClaim: ""
   encryption:

@@ -141,13 +141,13 @@ outboundProxy:
   url: ""
   exceptions: ""
 backup:
-  schedule: "@hourly"
+  schedule: ""
   timeZone: ""
   to: ""
   keep: null
   maxAge: ""
-  keepDaily: 14
-  keepWeekly: 8
+  keepDaily: null
+  keepWeekly: null
   existingClaim: ""
   encryption:
     enabled: true

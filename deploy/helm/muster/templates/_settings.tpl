@@ -80,8 +80,12 @@ backup-to: {{ .Values.backup.to | quote }}
 backup-keep: {{ .Values.backup.keep | int | quote }}
 {{- end }}
 backup-max-age: {{ .Values.backup.maxAge | quote }}
-backup-keep-daily: {{ .Values.backup.keepDaily | int }}
-backup-keep-weekly: {{ .Values.backup.keepWeekly | int }}
+{{- if not (kindIs "invalid" .Values.backup.keepDaily) }}
+backup-keep-daily: {{ .Values.backup.keepDaily | int | quote }}
+{{- end }}
+{{- if not (kindIs "invalid" .Values.backup.keepWeekly) }}
+backup-keep-weekly: {{ .Values.backup.keepWeekly | int | quote }}
+{{- end }}
 {{- if include "muster.usesBackupKey" . }}
 backup-key-file:
   - /etc/muster/backup-keys/backup-key

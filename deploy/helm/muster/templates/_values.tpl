@@ -145,6 +145,9 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- end -}}
 
 {{- define "muster.validateBackups" -}}
+{{- if and .backup.schedule (not .backup.to) -}}
+  {{- fail "backup.schedule needs backup.to" -}}
+{{- end -}}
 {{- if ne (hasPrefix "/" .backup.to) (not (empty .backup.existingClaim)) -}}
   {{- fail "a folder in backup.to and backup.existingClaim must be set together" -}}
 {{- end -}}
