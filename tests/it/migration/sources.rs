@@ -476,7 +476,10 @@ async fn unusable_databases_are_reported_with_a_remedy() {
     fs::write(cli.home().join("limited"), Authority::trusted().issue_with_claims(&limited))
         .unwrap();
     let plan = migrate(&cli, &postgres, &["--license-file=limited"]).out;
-    assert!(plan.contains("the license allows 2 clusters") && plan.contains("(1) lose"), "{plan}");
+    assert!(
+        plan.contains("the license allows 2 clusters") && plan.contains("(1) get no renewed"),
+        "{plan}"
+    );
 
     postgres.execute(
         "pachyderm",
