@@ -9,7 +9,7 @@ use muster_state::level;
 use super::upgrade::{PREVIOUS, wait_feature_level, with_binary};
 use crate::support::authority::code;
 use crate::support::process::EXIT_REJECTED;
-use crate::support::replicas::{Replicas, Setup, deferred_at};
+use crate::support::replicas::{Replicas, Setup, deferred_at, starting_at};
 use crate::support::wait;
 
 const OLD_LEVEL: u32 = level::FLOOR - 2;
@@ -22,7 +22,8 @@ struct OldGroup {
 
 impl OldGroup {
     async fn start() -> Option<OldGroup> {
-        let replicas = Replicas::prepare(3, Setup::default());
+        let setup = Setup { env: vec![starting_at(OLD_LEVEL)], ..Setup::default() };
+        let replicas = Replicas::prepare(3, setup);
         let mut group = OldGroup { replicas, binary: PREVIOUS.binary()? };
         (0..3).for_each(|at| group.launch_old(at));
         group.replicas.wait_ready();

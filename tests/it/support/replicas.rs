@@ -465,10 +465,13 @@ pub(crate) fn level_of_new_groups() -> u32 {
 
 /// The environment of replicas whose new group stays at this feature level, as in a deferred upgrade.
 pub(crate) fn deferred_at(level: u32) -> Vec<(String, String)> {
-    vec![
-        (LEVEL_VARIABLE.to_owned(), level.to_string()),
-        ("MUSTER_DEFER_FINALIZATION".to_owned(), "true".to_owned()),
-    ]
+    vec![starting_at(level), ("MUSTER_DEFER_FINALIZATION".to_owned(), "true".to_owned())]
+}
+
+/// The log does not record this first level. So every process that replays the log from its start
+/// needs the variable, or it applies the first entries by other rules.
+pub(crate) fn starting_at(level: u32) -> (String, String) {
+    (LEVEL_VARIABLE.to_owned(), level.to_string())
 }
 
 const LEVEL_VARIABLE: &str = "MUSTER_TEST_FEATURE_LEVEL";
