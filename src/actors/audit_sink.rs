@@ -223,10 +223,10 @@ impl Sink {
 
         let mut text = String::new();
         let mut last = self.last;
-        for record in (first..=end).filter_map(|number| audit.get(number)) {
-            let line = AuditLine { record: record.as_ref().clone(), previous: last.hash };
+        for record in audit.after(last.sequence).take_while(|record| record.sequence <= end) {
+            let line = AuditLine { record: record.as_ref().clone(), previous: Some(last.hash) };
             text.push_str(&line.text());
-            last = ChainLink::of(record);
+            last = ChainLink::of(&record);
         }
         self.write(&text)?;
 
@@ -416,7 +416,7 @@ fn open_stream(path: &Path) -> io::Result<Option<File>> {
 /// The record after which a stream starts.
 fn stream_start(audit: &AuditLog) -> ChainLink {
     let before = audit.last().sequence.saturating_sub(REPEATED);
-    audit.get(before).map_or_else(|| audit.anchor(), |record| ChainLink::of(record))
+    audit.get(before).map_or_else(|| audit.anchor(), |record| ChainLink::of(&record))
 }
 
 fn open_file(path: &Path) -> io::Result<File> {

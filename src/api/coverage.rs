@@ -13,6 +13,8 @@ use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::effects::clusters_text;
 use muster_views::similar::closest;
 
+use crate::principals::Judge;
+
 /// The clusters among which a similar ID is searched, and the longest ID for which that is done.
 const SIMILAR_CANDIDATES_MAX: usize = 1000;
 const SIMILAR_ID_BYTES_MAX: usize = 64;
@@ -67,21 +69,10 @@ pub(crate) fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
     gaps
 }
 
-/// The principals of a policy that get no roles, because the provider spells them differently.
-pub(crate) fn spelling_gaps(state: &State, policy: &Policy) -> Vec<String> {
-    let principals = policy.definition.principals.iter();
-    principals.filter_map(|it| spelling_warning(state, &policy.definition.name, it)).collect()
-}
-
-pub(crate) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
-    let users = state.management().users();
-    // The last login counts, because a provider can change the case of an address.
-    let other = match users.spellings(user).into_iter().max_by_key(|record| record.seen()) {
-        Some(newest) if newest.user == user => return None,
-        Some(newest) => newest.user.clone(),
-        None => users.other_spelling_of_group(user)?,
-    };
-    Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
+/// The principals of a policy that nobody can be.
+pub(crate) fn principal_gaps(judge: &Judge<'_>, policy: &Policy) -> Vec<String> {
+    let place = format!("in policy {}", policy.definition.name);
+    policy.definition.principals.iter().filter_map(|it| judge.problem(it, &place)).collect()
 }
 
 fn no_match(subject: &str, selector: &str, regions: &[String]) -> String {
@@ -155,9 +146,13 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         warnings.extend(receiver_gaps(after, new));
     }
 
+    let judge = Judge::new(before);
     for new in after.management().policies().iter() {
         let name = &new.definition.name;
         let old = before.management().policies().get(name);
+        warnings.extend(
+            added_principals(old, &new.definition.principals).filter_map(|it| judge.remark(it)),
+        );
         let ends = [EffectKind::RolesEnd, EffectKind::RolesMayEnd, EffectKind::RolesStay];
         if old.is_none_or(|old| old.definition != new.definition) || has_effect(&ends, name) {
             warnings.extend(old.and_then(|old| dropped_by_policy(old, new)));
@@ -179,6 +174,15 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         warnings.extend(tier_gap(after, is_left_out));
     }
     warnings
+}
+
+pub(crate) fn added_principals<'a>(
+    old: Option<&'a Policy>,
+    new: &'a [String],
+) -> impl Iterator<Item = &'a str> {
+    let is_added =
+        move |name: &&String| old.is_none_or(|old| !old.definition.principals.contains(name));
+    new.iter().filter(is_added).map(String::as_str)
 }
 
 /// In a managed cluster, `robotUser` can create a token for the agent's robot.

@@ -7,6 +7,7 @@ mod doctor;
 mod dry_run;
 mod effects;
 mod middleware;
+mod principals;
 mod repetition;
 mod restarts;
 mod role_effects;

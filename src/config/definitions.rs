@@ -438,7 +438,7 @@ settings! {
         "67108864",
         "Bytes of log entries after which the replica writes a snapshot.",
     ),
-    AUDIT_RECORDS = single("audit-records", "COUNT", "50000", "Maximum number of audit records in the group."),
+    AUDIT_RECORDS = single("audit-records", "COUNT", "1000000", "Maximum number of audit records in the group."),
     AUDIT_AGE = single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record."),
     AUDIT_FILE = single(
         "audit-file",

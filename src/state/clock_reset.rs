@@ -283,6 +283,7 @@ impl ClockReset {
                 | Kind::Bindings(_)
                 | Kind::Logins(_)
                 | Kind::AuditRecords(_)
+                | Kind::AuditBlock(_)
                 | Kind::Revocations(_)
                 | Kind::IdentityConfig(_)
                 | Kind::Connectors(_)

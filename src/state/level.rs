@@ -209,6 +209,10 @@ pub enum Feature {
     LockConfirmations,
     /// Every deleted cluster is kept, with the digests of its secrets.
     EndedRegistrations,
+    /// Events and audit records call a silence a silence, and have durations without zeros.
+    PlainRecords,
+    /// Snapshots have the older audit records in compressed blocks, and a new group keeps more of them.
+    AuditBlocks,
 }
 
 impl Feature {
@@ -287,7 +291,9 @@ impl Feature {
             Self::RemainingAccounts
             | Self::TokenCreators
             | Self::LockConfirmations
-            | Self::EndedRegistrations => 12,
+            | Self::EndedRegistrations
+            | Self::PlainRecords
+            | Self::AuditBlocks => 12,
         }
     }
 }

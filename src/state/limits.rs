@@ -177,15 +177,18 @@ pub const SCOPES_MAX: usize = 100;
 
 // ---- The audit log ----
 
-/// Maximum retention of audit records: about 500 MB.
+/// Maximum and default retention of audit records: about 100 MB. A login has one or two records.
 pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
 
-/// Default retention of audit records: about 20 MiB of memory and of each snapshot.
-pub const AUDIT_RECORDS_DEFAULT: u64 = 50_000;
+/// The retention of a group from before feature level 12, until a replica applies its settings.
+pub(crate) const AUDIT_RECORDS_AT_LEVEL_11: u64 = 50_000;
 
 /// Logins, reads and denials that are kept after other principals' records displaced them, or as
 /// many as the retention allows if that is less: about 20 MiB.
-pub const AUDIT_RESERVE_MAX: u64 = AUDIT_RECORDS_DEFAULT;
+pub const AUDIT_RESERVE_MAX: u64 = 50_000;
+
+/// Bytes of a block of audit records before its compression.
+pub(crate) const AUDIT_BLOCK_BYTES_MAX: usize = 1 << 20;
 
 /// Default retention time of audit records: 400 days, enough for a yearly review.
 pub const AUDIT_SECONDS_DEFAULT: u64 = 400 * 24 * 60 * 60;
@@ -198,12 +201,12 @@ pub const AUDIT_DELETED_PER_RECORD_MAX: usize = 256;
 pub const AUDIT_WINDOW: Duration = Duration::from_mins(5);
 
 /// Kinds of unauthenticated calls that are counted separately in one window. Constant rejections of
-/// all kinds fill the default retention in two and a half days.
+/// all kinds fill the default retention in 50 days.
 pub const AUDIT_ANONYMOUS_KINDS_MAX: usize = 32;
 
 /// Kinds of calls of one authenticated principal that are counted separately in one window. Only
 /// the first half are told apart by their resource. Constant rejections of all kinds fill the
-/// default retention in a day and a half; the records name the principal.
+/// default retention in a month; the records name the principal.
 pub const AUDIT_PRINCIPAL_KINDS_MAX: usize = 64;
 
 /// Kinds of calls that are counted separately in one window, for all authenticated principals

@@ -102,7 +102,7 @@ impl State {
         let Some(since) = self.quarantine.since() else { return false };
         self.quarantine.cause() == Some(RestoreCause::Snapshot)
             && self.may_be_copy()
-            && !self.audit.changes_since(since).any(is_change_of_data)
+            && !self.audit.changes_since(since).any(|record| is_change_of_data(&record))
     }
 }
 

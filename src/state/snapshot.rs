@@ -99,7 +99,7 @@ impl State {
             .chain(self.management.records())
             .chain(self.restart_lease().cloned().map(Kind::RestartLease))
             .chain(self.quarantine.records())
-            .chain(self.audit.records())
+            .chain(self.audit.records(self.entry()))
             .map(|kind| Record { kind: Some(kind) })
     }
 
@@ -239,6 +239,7 @@ impl State {
             Kind::Strays(records) => self.quarantine.load_unknown_clusters(records)?,
             Kind::Audit(it) => self.audit.load_state(it)?,
             Kind::AuditRecords(records) => self.audit.load_records(self.entry(), records)?,
+            Kind::AuditBlock(block) => self.audit.load_block(self.entry(), &block)?,
             Kind::Revocations(records) => self.auth.load_subject_revocations(records)?,
             Kind::EndedTokens(records) => self.auth.load_revocation_list(records)?,
             Kind::IdentityConfig(it) => self.identity.load_config(it),
@@ -261,7 +262,7 @@ impl State {
     /// incidents and the deliveries of notifications: equal before and after a restore.
     pub fn content_digest(&self) -> Digest {
         let mut hash = Sha256::new();
-        for record in self.records().filter_map(restorable_content) {
+        for record in self.records().map(comparable).filter_map(restorable_content) {
             hash.update(record.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
@@ -270,11 +271,19 @@ impl State {
     /// SHA-256 over all records: equal on all replicas that applied the same entries.
     pub fn digest(&self) -> Digest {
         let mut hash = Sha256::new();
-        for record in self.records() {
+        for record in self.records().map(comparable) {
             hash.update(record.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
     }
+}
+
+/// The part of a record that is the same in all releases.
+fn comparable(mut record: Record) -> Record {
+    if let Some(Kind::AuditBlock(block)) = &mut record.kind {
+        block.compressed.clear();
+    }
+    record
 }
 
 /// The part of a record that a restore leaves unchanged, if there is one.

@@ -77,7 +77,7 @@ impl State {
         let mut all = Refusals::default();
         for record in records.take_while(|record| record.time() + PERIOD >= now) {
             // A sum has the ID of only its last call, and a later time than that.
-            if let Some(id) = refused_cluster(record).filter(|_| record.count <= 1) {
+            if let Some(id) = refused_cluster(&record).filter(|_| record.count <= 1) {
                 all.add(id, 1, record.time());
             }
         }

@@ -9,6 +9,7 @@ use muster_proto::v1::{
 };
 use muster_state::fleet::OWN_ID;
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
+use muster_state::texts::duration_words;
 use muster_system::saturating_cast;
 use muster_text::format_duration;
 use prost_types::Timestamp;
@@ -291,7 +292,7 @@ impl Cluster {
 
     /// Such as `1h00m (learned)`.
     pub fn interval_text(&self) -> Option<String> {
-        let interval = format_duration(saturating_cast::<u64>(self.interval?.as_millis()));
+        let interval = duration_words(self.interval?);
         Some(format!("{interval} ({})", source_name(self.interval_source)))
     }
 

@@ -86,22 +86,6 @@ pub fn source_name(source: IntervalSource) -> &'static str {
     }
 }
 
-/// The sentence of an event for people. Programs read its stored text, which calls some silences "muted".
-pub fn event_text(event: &FleetEvent) -> String {
-    with_silenced(&event.message, &event.subject)
-}
-
-/// The words of the `subject`, which is a user's text, stay as they are.
-pub fn with_silenced(text: &str, subject: &str) -> String {
-    let words = text.split(' ').map(|part| match part.trim_matches(['(', ')', ',', ':', ';']) {
-        word if subject.split(' ').any(|own| own == word) => part.to_owned(),
-        "muted" => part.replace("muted", "silenced"),
-        "unmuted" => part.replace("unmuted", "no longer silenced"),
-        _ => part.to_owned(),
-    });
-    words.collect::<Vec<_>>().join(" ")
-}
-
 pub const EVENT_CSV_COLUMNS: [&str; 13] = [
     "id",
     "time",

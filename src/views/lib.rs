@@ -18,6 +18,7 @@ pub mod license;
 pub mod management;
 pub mod own_access;
 pub mod review;
+pub mod roles;
 pub mod shell;
 pub mod silences;
 pub mod similar;

@@ -230,11 +230,8 @@ def build(results: Results) -> str:
 
 def years(results: Results) -> str:
     """The companies are those of `size_after_400_days` in src/state/tests/years.rs."""
-    rows = [
-        ["clusters", "users", "logins and jobs a day", "changes a day", "`--audit-records`"]
-        + ["state", "all logins are kept for"]
-    ]
-    companies = {100: ["300", "2,000", "900", "20", "50,000"], 1000: ["3,000", "20,000", "9,000", "200", "150,000"]}
+    rows = [["clusters", "users", "logins a day", "changes a day", "state", "all logins are kept for"]]
+    companies = {100: ["300", "2,000", "1,000", "20"], 1000: ["3,000", "20,000", "10,000", "200"]}
     for percent, company in companies.items():
         megabytes, days = results.numbers("years", rf"\b{percent} %: (\d+) MB, .* of (\d+) days")
         rows.append([*company, f"{megabytes:.0f} MB", f"{days:.0f} days"])

@@ -4,6 +4,7 @@
 
 use muster_log::record::Kind;
 use muster_log::{AuditRecord, AuditState, Record};
+use muster_state::audit::blocks;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct AuditLog {
@@ -23,6 +24,9 @@ impl AuditLog {
                     log.reserve.extend(part.records);
                 }
                 Some(Kind::AuditRecords(part)) => log.chain.extend(part.records),
+                Some(Kind::AuditBlock(block)) => {
+                    log.chain.extend(blocks::unpack(&block).unwrap_or_default())
+                }
                 kind => records.push(Record { kind }),
             }
         }

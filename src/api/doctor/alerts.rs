@@ -9,6 +9,7 @@ use muster_notifications::summary::Summary;
 use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::State;
+use muster_state::auth::bindings::Resource;
 use muster_state::events::severity_name;
 use muster_state::fleet::OWN_ID;
 use muster_state::fleet::tiers::resembles_production;
@@ -19,6 +20,7 @@ use muster_views::shell::quote;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters, warning, with_severity};
 use crate::coverage;
+use crate::principals::Judge;
 
 const ADD_RECEIVER: &str = "muster receiver create slack NAME URL";
 
@@ -95,13 +97,25 @@ pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let policies = state.management().policies().iter();
     let of_policies =
         policies.filter_map(|it| finding(coverage::policy_gaps(state, it), "muster policy list"));
-    let of_spellings = state.management().policies().iter().flat_map(|policy| {
+    let judge = Judge::new(state);
+    let name_finding = |gap: &str, command: &str| {
+        advice(
+            &format!("The name {gap}."),
+            "Give the role to the right name, and remove this one.",
+            command,
+        )
+    };
+    let of_names = state.management().policies().iter().flat_map(|policy| {
         let command = format!("muster policy describe {}", quote(&policy.definition.name));
-        coverage::spelling_gaps(state, policy).into_iter().map(move |gap| {
-            advice(&format!("The name {gap}."), "Write the name as the provider does.", &command)
-        })
+        let gaps = coverage::principal_gaps(&judge, policy);
+        gaps.into_iter().map(move |gap| name_finding(&gap, &command))
     });
-    of_receivers.chain(of_policies).chain(of_spellings).take(FINDINGS_MAX).collect()
+    let holders =
+        state.auth().bindings().get(&Resource::Cluster).into_iter().flat_map(|it| it.keys());
+    let of_roles = holders
+        .filter_map(|holder| judge.problem(holder, "among the roles at Muster"))
+        .map(|gap| name_finding(&gap, "muster auth get enterprise"));
+    of_receivers.chain(of_policies).chain(of_names).chain(of_roles).take(FINDINGS_MAX).collect()
 }
 
 pub(super) fn sentence(mut text: String) -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::DoctorFinding;
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, limits};
 
 use super::{Facts, advice};
 
@@ -40,7 +40,11 @@ fn short_retention(state: &State, has_file: bool, now: LogTime) -> Option<Doctor
             retention.seconds / DAY_SECONDS.unsigned_abs(),
             retention.records
         ),
-        "Raise --audit-records on all replicas, or send the log to a collector with --audit-file.",
+        if retention.records < limits::AUDIT_RECORDS_MAX {
+            "Raise --audit-records on all replicas, or send the log to a collector with --audit-file."
+        } else {
+            "Send the log to a collector with --audit-file."
+        },
         "",
     ))
 }

@@ -9,7 +9,7 @@ use muster_state::State;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 use muster_system::saturating_cast;
-use muster_views::audit::is_read;
+use muster_views::audit::{is_read, matches_method};
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
@@ -19,7 +19,7 @@ use crate::stream::{ResponseStream, StreamAdmission};
 /// Maximum and default page size.
 const PAGE_MAX: usize = 1000;
 
-const MESSAGE_RECORDS: u64 = 500;
+const MESSAGE_RECORDS: usize = 500;
 
 #[derive(Clone)]
 pub(crate) struct AuditService {
@@ -47,7 +47,7 @@ impl audit_server::Audit for AuditService {
     ) -> Result<Response<Self::ExportStream>, Status> {
         let (stream, state) = self.exports.admit(&request).await?;
         // All messages come from one state: newer records are part of the next export.
-        let messages = messages(state.audit().clone(), request.into_inner().after_sequence);
+        let messages = messages(state.audit(), request.into_inner());
         Ok(stream.respond(|sender| async move {
             for message in messages {
                 sender.send(message).await?;
@@ -57,19 +57,19 @@ impl audit_server::Audit for AuditService {
     }
 }
 
-fn messages(audit: AuditLog, after: u64) -> impl Iterator<Item = ExportAuditResponse> + Send {
-    let last = audit.last().sequence;
-    let mut next = after.max(audit.anchor().sequence).saturating_add(1);
+fn messages(
+    audit: &AuditLog,
+    request: ExportAuditRequest,
+) -> impl Iterator<Item = ExportAuditResponse> + Send + use<> {
     let mut anchor = Some(anchor_message(audit.anchor()));
+    let unchained_after = if request.with_unchained { request.after_sequence } else { u64::MAX };
+    let mut unchained = audit.reserved_after(unchained_after).map(|it| audit_record(&it));
+    let mut chain = audit.after(request.after_sequence).map(|it| audit_record(&it));
     std::iter::from_fn(move || {
-        if next > last && anchor.is_none() {
-            return None;
-        }
-        let end = next.saturating_add(MESSAGE_RECORDS).min(last.saturating_add(1));
-        let records = (next..end).filter_map(|number| audit.get(number).map(|it| audit_record(it)));
-        let message = ExportAuditResponse { anchor: anchor.take(), records: records.collect() };
-        next = end.max(next);
-        Some(message)
+        let unchained: Vec<_> = unchained.by_ref().take(MESSAGE_RECORDS).collect();
+        let records = chain.by_ref().take(MESSAGE_RECORDS - unchained.len()).collect();
+        let message = ExportAuditResponse { anchor: anchor.take(), records, unchained };
+        (message != ExportAuditResponse::default()).then_some(message)
     })
 }
 
@@ -84,7 +84,8 @@ fn page(search: &Search, state: &State, request: &ListAuditRequest) -> ListAudit
         .scan(audit.newest_before(before))
         .take_while(|record| is_recent_enough(record, request))
         .filter(|record| matches_filters(record, request));
-    let records: Vec<AuditRecord> = matching.by_ref().take(size).map(audit_record).collect();
+    let records: Vec<AuditRecord> =
+        matching.by_ref().take(size).map(|it| audit_record(&it)).collect();
     let next_page_token = match (matching.next(), records.last()) {
         (Some(_), Some(last)) => last.sequence,
         _ => 0,
@@ -116,7 +117,7 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
         AuditOutcome::Refused => !record.refusal.is_empty(),
     };
     let has = |text: &str, part: &str| {
-        if request.match_parts {
+        if request.match_parts && !part.is_empty() {
             text.to_lowercase().contains(&part.to_lowercase())
         } else {
             text.contains(part)
@@ -130,7 +131,7 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
             || request.principal.is_empty()
             || record.principal == request.principal)
         && (request.request_id.is_empty() || record.request_id == request.request_id)
-        && record.rpc.to_lowercase().contains(&request.rpc.to_lowercase())
+        && (request.rpc.is_empty() || matches_method(&record.rpc, &request.rpc.to_lowercase()))
         && has(&record.resource, &request.resource)
         && !request.until.as_ref().is_some_and(|until| record.time().is_after(until))
 }
@@ -225,6 +226,9 @@ mod tests {
         assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.rpc = "delete".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.resource = "c4".into()), [4]);
+        assert!(
+            matches_method("RemoveAccess", "lock") && !matches_method("RemoveAccess", "unlock")
+        );
         assert_eq!(list(|it| it.set_outcome(AuditOutcome::Refused)), [8]);
         assert_eq!(
             list(|it| (it.principal, it.rpc, it.match_parts) =
@@ -245,15 +249,15 @@ mod tests {
     #[test]
     fn an_export_starts_with_the_anchor_and_has_every_record_once() {
         let state = state(1201);
-        let all: Vec<ExportAuditResponse> = messages(state.audit().clone(), 0).collect();
+        let after = |after_sequence| ExportAuditRequest { after_sequence, with_unchained: true };
+        let all: Vec<ExportAuditResponse> = messages(state.audit(), after(0)).collect();
         assert!(all[0].anchor.is_some() && all[1].anchor.is_none());
         let numbers: Vec<u64> =
             all.iter().flat_map(|it| &it.records).map(|record| record.sequence).collect();
         assert_eq!(numbers, (1..=1201).collect::<Vec<_>>());
-        let rest: Vec<_> =
-            messages(state.audit().clone(), 1200).flat_map(|it| it.records).collect();
+        let rest: Vec<_> = messages(state.audit(), after(1200)).flat_map(|it| it.records).collect();
         assert_eq!(rest.len(), 1);
-        let none: Vec<_> = messages(AuditLog::default(), 0).collect();
+        let none: Vec<_> = messages(&AuditLog::default(), after(0)).collect();
         assert_eq!(none.len(), 1, "the anchor alone");
     }
 }

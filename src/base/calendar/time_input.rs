@@ -278,8 +278,26 @@ impl Period {
         now: Timestamp,
         local_zone: Zone,
     ) -> Period {
-        let context =
-            TimeContext { now, direction: Direction::Past, local_zone, date_zone: Zone::default() };
+        let date_zone = Zone::default();
+        Period::of(
+            since,
+            until,
+            TimeContext { now, direction: Direction::Past, local_zone, date_zone },
+        )
+    }
+
+    /// For a form, whose fields name the zone of all their times.
+    pub fn past_in(
+        since: Option<TimeInput>,
+        until: Option<TimeInput>,
+        now: Timestamp,
+        zone: Zone,
+    ) -> Period {
+        let direction = Direction::Past;
+        Period::of(since, until, TimeContext { now, direction, local_zone: zone, date_zone: zone })
+    }
+
+    fn of(since: Option<TimeInput>, until: Option<TimeInput>, context: TimeContext) -> Period {
         let end = until.map(|until| match since {
             Some(since) => until.end_after(since, context),
             None => until.end(context),
@@ -288,7 +306,7 @@ impl Period {
 
         let is_shifted = |input: TimeInput| input.as_local_date(context).is_some();
         let has_shifted_date = since.into_iter().chain(until).any(is_shifted);
-        Period { start, end, zone: local_zone, has_shifted_date }
+        Period { start, end, zone: context.local_zone, has_shifted_date }
     }
 
     /// Such as `from Fri 2030-02-01 12:00 (UTC) to Fri 2030-02-01 17:00 (UTC)`; `None` if it has no bounds.

@@ -40,6 +40,7 @@ use crate::user::locks::{LockJson, lock_json};
 pub(crate) enum Access {
     /// Print who has which role in which cluster, and why.
     ///
+    /// The table shows a group as one row, unless its role has a finding. JSON and CSV have all members.
     /// The exit code is 7 if the report lacks a cluster or is outdated for one.
     List(Box<Query>),
     /// Print the roles of one user, group or robot, and why it has them.
@@ -177,6 +178,7 @@ impl Query {
             principals: Vec::from_iter(self.principal.clone()),
             roles: self.role,
             findings_only: self.findings,
+            collapse_groups: self.output == ReviewFormat::Table,
             ..ListAccessRequest::default()
         };
 

@@ -177,6 +177,9 @@ fn table<'a>(rows: &'a [AccessRow], now: Option<&Timestamp>) -> Table<&'a Access
         if row.locked_at.is_some() {
             return Some(format!("locked {}", ago(row.locked_at.as_ref(), now)));
         }
+        if row.known_members > 0 {
+            return Some(format!("{} known member(s)", row.known_members));
+        }
         let expiry = token_expiry(row);
         (!expiry.is_empty()).then(|| format!("tokens expire: {expiry}"))
     };

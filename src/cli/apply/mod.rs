@@ -76,6 +76,9 @@ struct Input {
     /// access and clients that logins need are never deleted.
     #[arg(long)]
     prune: bool,
+    /// Accept new principals that are evidently mistakes, such as a known address in another case.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     remote: Remote,
 }
@@ -89,7 +92,7 @@ impl Input {
         }
 
         let server = self.remote.connect_for_plan(invocation).await?;
-        let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
+        let plan = Box::pin(Plan::new(&server, &document, self.prune, self.force)).await?;
         Ok((server, document, plan))
     }
 
@@ -112,7 +115,8 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
         && let Some(question) = question(&document, &plan)
     {
         confirm::repeat_if_redirected(&report::text(&plan));
-        let current = Box::pin(Plan::new(&server, &document, command.input.prune));
+        let current =
+            Box::pin(Plan::new(&server, &document, command.input.prune, command.input.force));
         plan = confirm::require_yes_to(question, current, |current| plan.is_same(current)).await?;
     }
 

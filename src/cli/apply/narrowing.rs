@@ -51,6 +51,7 @@ pub(super) fn prepare(
                 dry_run: false,
                 keep_newer: false,
                 if_version: String::new(),
+                force: false,
             }),
         };
         preparation.push(Change {

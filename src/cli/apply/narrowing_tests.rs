@@ -85,6 +85,7 @@ impl Configuration {
             (
                 name,
                 Request::SetPolicy(SetPolicyRequest {
+                    force: false,
                     if_version: String::new(),
                     policy: Some(policy.clone()),
                     dry_run: false,

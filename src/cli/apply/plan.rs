@@ -140,8 +140,9 @@ impl Plan {
         server: &Server,
         document: &Document,
         prunes: bool,
+        forces: bool,
     ) -> Result<Plan, Failure> {
-        let context = Context::new(server, document, prunes);
+        let context = Context::new(server, document, prunes, forces);
         let mut planner = Planner { context, plan: Plan::default(), problems: Problems::default() };
         let clusters = planner.section(document.clusters.as_ref()).await?;
         let policies = planner.section(document.policies.as_ref()).await?;

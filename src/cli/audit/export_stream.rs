@@ -15,26 +15,25 @@ pub(super) struct ExportStream {
     stream: Streaming<ExportAuditResponse>,
     /// The last record of the chain so far, with the hash that it states; not verified here.
     pub(super) last: ChainLink,
-    first: Option<Vec<AuditRecord>>,
+    after: u64,
+    first: Option<ExportAuditResponse>,
 }
 
 impl ExportStream {
-    pub(super) async fn start(server: &Server, after: u64) -> Result<ExportStream, Failure> {
-        let request = ExportAuditRequest { after_sequence: after.saturating_sub(1) };
+    pub(super) async fn start(
+        server: &Server,
+        wanted: ExportAuditRequest,
+    ) -> Result<ExportStream, Failure> {
+        // The request includes the record `after`, because the next line states its hash.
+        let after = wanted.after_sequence;
+        let request = ExportAuditRequest { after_sequence: after.saturating_sub(1), ..wanted };
         let response = server.call(server.audit().export(request)).await;
         let stream = response.map_err(|status| request_failure(server, EXPORT_FAILED, &status))?;
-        let mut export = ExportStream { stream, last: ChainLink::default(), first: None };
+
+        let mut export = ExportStream { stream, last: ChainLink::default(), after, first: None };
         let message = export.message(server).await?.unwrap_or_default();
         export.last = anchor(message.anchor.as_ref());
-        let mut records = message.records;
-        // The request includes the record `after`, because the next line states its hash.
-        if after > export.last.sequence
-            && let Some(previous) = records.first().map(|it| ChainLink::of(&to_log_record(it)))
-        {
-            export.last = previous;
-            records.remove(0);
-        }
-        export.first = Some(records);
+        export.first = Some(message);
         Ok(export)
     }
 
@@ -42,20 +41,21 @@ impl ExportStream {
         &mut self,
         server: &Server,
     ) -> Result<Option<Vec<AuditLine>>, Failure> {
-        let records = match self.first.take() {
-            Some(records) => records,
-            None => match self.message(server).await? {
-                Some(message) => message.records,
-                None => return Ok(None),
-            },
+        let message = match self.first.take() {
+            None => self.message(server).await?,
+            first => first,
         };
-        let mut lines = Vec::new();
-        for record in records {
-            let record = to_log_record(&record);
-            let previous = self.last.hash;
+        let Some(message) = message else { return Ok(None) };
+
+        let unchained = message.unchained.iter().map(to_log_record);
+        let mut lines: Vec<_> =
+            unchained.map(|record| AuditLine { record, previous: None }).collect();
+        for record in message.records.iter().map(to_log_record) {
+            let previous = Some(self.last.hash);
             self.last = ChainLink::of(&record);
             lines.push(AuditLine { record, previous });
         }
+        lines.retain(|line| line.record.sequence > self.after);
         Ok(Some(lines))
     }
 

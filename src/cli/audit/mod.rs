@@ -5,9 +5,11 @@ mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
 use muster_base::calendar::{Period, TimeInput};
-use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
+use muster_proto::v1::{
+    AuditOutcome, AuditRecord, ExportAuditRequest, ListAuditRequest, ListAuditResponse,
+};
 use muster_replica::audit::AuditLine;
-use muster_views::audit::{csv_header, csv_line, gap_of_list, kept_changes, next_minute};
+use muster_views::audit::{csv_header, csv_line, gap_of_list};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -22,6 +24,8 @@ use crate::client::remote::{Connection, Remote, request_failure};
 use crate::format::go_format;
 use crate::format::table::Table;
 
+const LIMIT_DEFAULT: usize = 100;
+
 /// List, verify and export the audit log.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -30,7 +34,7 @@ pub(crate) enum Audit {
     /// Verify the hash chain of all records, of a server or of an exported file.
     Verify(verify::Verify),
     /// Export all records as JSON lines, for external storage and verification. To export a
-    /// selection, use `muster audit list --limit 0 -o json`.
+    /// selection, use `muster audit list -o csv`.
     Export(Export),
 }
 
@@ -65,9 +69,9 @@ pub(crate) struct List {
     /// next page.
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     before: Option<u64>,
-    /// Maximum number of records; 0: all.
-    #[arg(long, value_name = "COUNT", default_value_t = 100)]
-    limit: usize,
+    /// Maximum number of records; 0: all. Default: 100, or all with `--since` or `-o csv`.
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<usize>,
     /// Omit successful requests that have only read something.
     #[arg(long)]
     hide_reads: bool,
@@ -109,7 +113,11 @@ pub(crate) async fn run(command: Audit, invocation: &Invocation) -> Result<(), F
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        let limit = if self.limit == 0 { usize::MAX } else { self.limit };
+        let limit = match self.limit {
+            None if self.since.is_none() && self.output != ReviewFormat::Csv => LIMIT_DEFAULT,
+            None | Some(0) => usize::MAX,
+            Some(limit) => limit,
+        };
 
         let period = past_period(self.since, self.until, &invocation.environment);
         let mut request = self.request(period);
@@ -195,53 +203,19 @@ impl Export {
             after = earlier.first().map_or(0, |record| record.sequence);
         }
 
-        let mut export = ExportStream::start(&server, after).await?;
-        let first = export.last.sequence;
+        let request = ExportAuditRequest { after_sequence: after, with_unchained: true };
+        let mut export = ExportStream::start(&server, request).await?;
+        let mut is_empty = true;
         while let Some(lines) = export.next(&server).await? {
+            is_empty &= lines.is_empty();
             output::data(&lines.iter().map(AuditLine::text).collect::<String>())?;
         }
 
-        if export.last.sequence == first {
+        if is_empty {
             note_empty_period("record", period);
-        }
-        if after < first {
-            warn_of_incomplete_export(&server, period, first).await?;
         }
         Ok(())
     }
-}
-
-/// An export has only the hash chain, which starts after the record `anchor`.
-async fn warn_of_incomplete_export(
-    server: &Server,
-    period: Period,
-    anchor: u64,
-) -> Result<(), Failure> {
-    let request = ListAuditRequest { page_size: 1, ..ListAuditRequest::default() };
-    let gaps = fetch_page(server, request).await?.gaps.unwrap_or_default();
-    let format = |time: Timestamp| period.zone.describe(time.seconds);
-
-    let first = anchor + 1;
-    let mut text = format!(
-        "warning: The export starts with record {first}, because the retention has removed earlier \
-         records from the hash chain."
-    );
-    if let Some(until) = gaps.unchained_until {
-        if period
-            .start
-            .is_some_and(|start| (start.seconds, start.nanos) > (until.seconds, until.nanos))
-        {
-            return Ok(());
-        }
-        text = format!(
-            "{text} It is complete from {}. {}\n\
-             hint: list what is kept from before: muster audit list --before {first} --limit 0",
-            format(next_minute(until)),
-            kept_changes(&gaps, &format)
-        );
-    }
-    output::write_stderr(&format!("{text}\n"));
-    Ok(())
 }
 
 fn format_records(records: &[AuditRecord], total: u64) -> String {

@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster_proto::v1::ExportAuditRequest;
 use muster_replica::audit;
 use muster_replica::audit::AuditLine;
 use muster_state::audit::chain::ChainLink;
@@ -97,8 +98,9 @@ impl Verify {
     ) -> Result<audit::VerifiedChain, Failure> {
         let server = self.remote.connect(invocation).await?;
         let what = format!("the audit log of {} is incomplete or modified", server.address);
-        let mut export = ExportStream::start(&server, 0).await?;
-        let mut found = audit::VerifiedChain { anchor: export.last, last: export.last, records: 0 };
+        let mut export = ExportStream::start(&server, ExportAuditRequest::default()).await?;
+        let mut found =
+            audit::VerifiedChain { anchor: export.last, last: export.last, ..<_>::default() };
         let mut seen = vec![export.last];
         while let Some(lines) = export.next(&server).await? {
             for line in lines {
@@ -157,6 +159,13 @@ fn format_result(found: &audit::VerifiedChain) -> String {
             found.last.sequence
         ),
     };
+    if found.unchained > 0 {
+        let _ = writeln!(
+            text,
+            "not verified: {} earlier records that have left the hash chain",
+            found.unchained
+        );
+    }
     let hash = hex::encode(found.last.hash);
     let _ = writeln!(text, "store this elsewhere, for --expect: {}:{hash}", found.last.sequence);
     text
@@ -165,6 +174,7 @@ fn format_result(found: &audit::VerifiedChain) -> String {
 #[derive(Serialize)]
 struct ChainJson {
     records: u64,
+    unchained: u64,
     anchor: LinkJson,
     last: LinkJson,
 }
@@ -177,7 +187,12 @@ struct LinkJson {
 
 fn result_json(found: &audit::VerifiedChain) -> ChainJson {
     let link = |link: ChainLink| LinkJson { sequence: link.sequence, hash: hex::encode(link.hash) };
-    ChainJson { records: found.records, anchor: link(found.anchor), last: link(found.last) }
+    ChainJson {
+        records: found.records,
+        unchained: found.unchained,
+        anchor: link(found.anchor),
+        last: link(found.last),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Texts and JSON about one event.
 
 use muster_proto::v1::FleetEvent;
-use muster_views::fleet::event_text;
 pub(super) use muster_views::fleet::{
     EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
 };
@@ -29,7 +28,7 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
             .column("REGION", |it| &it.region)
             .column("PRINCIPAL", |it| &it.principal);
     }
-    table.column("EVENT", event_text)
+    table.column("EVENT", |it| &it.message)
 }
 
 #[derive(Serialize)]

@@ -43,7 +43,7 @@ pub(crate) struct Events {
     types: Vec<String>,
     #[command(flatten)]
     scope: ScopeFlags,
-    /// Only the newest events; 0: all. Default: 100, or all with `--since`.
+    /// Only the newest events; 0: all. Default: 100, or all with `--since` or `-o csv`.
     #[arg(long, value_name = "COUNT")]
     last: Option<u32>,
     #[command(flatten)]
@@ -94,10 +94,11 @@ impl Events {
     }
 
     fn request(&self, invocation: &Invocation) -> EventsRequest {
+        let is_complete = self.since.is_some() || self.output == FleetFormat::Csv;
         EventsRequest {
             since: past_period(self.since, None, &invocation.environment).start,
             types: self.types.clone(),
-            last: self.last.unwrap_or(if self.since.is_some() { 0 } else { LAST }),
+            last: self.last.unwrap_or(if is_complete { 0 } else { LAST }),
             ..EventsRequest::default()
         }
     }

@@ -7,7 +7,7 @@ use crate::client::connect::Server;
 /// Splits the values at their commas, except a value that is or was the ID of a cluster.
 pub(crate) async fn split_ids(server: &Server, values: &mut Vec<String>) {
     for value in std::mem::take(values) {
-        if value.contains(',') && !is_one_id(server, &value).await {
+        if value.contains(',') && !is_or_was_id(server, &value).await {
             values.extend(value.split(',').map(|id| id.trim().to_owned()));
         } else {
             values.push(value);
@@ -17,7 +17,7 @@ pub(crate) async fn split_ids(server: &Server, values: &mut Vec<String>) {
 
 /// A deleted cluster is known by its incidents and events. For a caller who may read none of these, a
 /// comma always separates IDs.
-async fn is_one_id(server: &Server, text: &str) -> bool {
+pub(super) async fn is_or_was_id(server: &Server, text: &str) -> bool {
     let cluster = text.to_owned();
     let described = server.fleet().describe(DescribeRequest { id: cluster.clone() }).await;
     if described.is_ok() {

@@ -90,6 +90,7 @@ impl List {
 
         let server = self.connection.connect(invocation).await?;
         split_ids(&server, &mut self.cluster).await;
+        no_match::require_known_ids(&server, &self.cluster).await?;
         no_match::warn_of_filter(&server, &self.filter()).await;
 
         let limit = self.limit.unwrap_or(usize::MAX);

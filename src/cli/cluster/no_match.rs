@@ -10,6 +10,7 @@ use muster_views::shell::quote;
 pub(crate) use muster_views::similar::closest;
 use muster_views::similar::region_in_other_case;
 
+use super::ids::is_or_was_id;
 use crate::client::connect::Server;
 use crate::output::{self, Failure};
 
@@ -30,6 +31,19 @@ pub(crate) async fn warn_of_filter(server: &Server, filter: &ClusterFilter) {
         warn_of_value(server, TIER, tier).await;
     }
     warn_of_values_in(server, &filter.selector).await;
+}
+
+/// For a filter: an empty result for a mistyped ID would look like good news. A deleted cluster still has
+/// its history.
+pub(crate) async fn require_known_ids(server: &Server, ids: &[String]) -> Result<(), Failure> {
+    for id in ids {
+        if let Some(problem) = unknown_ids(server, std::slice::from_ref(id)).await.pop()
+            && !is_or_was_id(server, id).await
+        {
+            return Err(Failure::new(problem).hint("muster cluster list"));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn warn_of_ids(server: &Server, ids: &[String]) {

@@ -39,7 +39,7 @@ impl ScopeFlags {
         !self.cluster.is_empty() || !self.labels().is_empty()
     }
 
-    /// Also warns of IDs and labels that no cluster has.
+    /// Fails for an unknown ID, and warns of labels that no cluster has.
     pub(crate) async fn resolve(&self, server: &Server) -> Result<Scope, Failure> {
         let labels = self.labels();
         let selector = Selector::parse(&labels).map_err(|_| {
@@ -49,7 +49,7 @@ impl ScopeFlags {
         split_ids(server, &mut ids).await;
         ids.retain(|id| !id.is_empty());
 
-        no_match::warn_of_ids(server, &ids).await;
+        no_match::require_known_ids(server, &ids).await?;
         no_match::warn_of_selector(server, &labels).await;
         Ok(Scope { ids, labels, selector })
     }

@@ -4,7 +4,6 @@ use muster_proto::v1::DescribeIncidentResponse;
 use muster_text::{format_duration, shorten};
 use muster_views::cluster::Cluster;
 use muster_views::condition::title_for_people;
-use muster_views::fleet::event_text;
 use muster_views::incident::{Incident, IncidentList, Topic};
 use muster_views::label::marked_labels;
 use prost_types::Timestamp;
@@ -70,7 +69,7 @@ pub(super) fn format_description(
         .column("TIME", |(_, event)| whole_seconds(event.time.as_ref()))
         .column("CHANGE", |(change, _)| change)
         .column("SEVERITY", |(_, event)| &event.severity)
-        .column("EVENT", |(_, event)| event_text(event));
+        .column("EVENT", |(_, event)| &event.message);
     let deliveries = Table::of(&response.deliveries)
         .column("RECEIVER", |it| &it.receiver)
         .column("DELIVERED", |it| it.delivered)

@@ -130,7 +130,7 @@ pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), 
         }
         Policy::Delete(Delete { name, options }) => {
             let server = options.remote.connect_for_plan(invocation).await?;
-            change(&server, &name, None, "", &options).await
+            change(&server, &name, None, &options).await
         }
     }
 }
@@ -164,6 +164,7 @@ impl Create {
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let name = self.name.as_str();
         let empty = AccessPolicy { name: name.to_owned(), ..AccessPolicy::default() };
+        let force = self.settings.force;
         let policy = self.settings.apply_to(empty, &server, invocation).await?;
         no_match::warn_of_selector(&server, &policy.selector).await;
 
@@ -179,7 +180,8 @@ impl Create {
                  policy update"
             ));
         }
-        change(&server, name, Some(&policy), "", &self.options).await
+        let request = SetPolicyRequest { policy: Some(policy), force, ..<_>::default() };
+        change(&server, name, Some(&request), &self.options).await
     }
 }
 
@@ -196,6 +198,7 @@ impl Update {
             return Err(no_match::unknown_name(failure, "policy", name, names));
         };
 
+        let force = self.settings.force;
         let mut policy = self.settings.apply_to(stored.clone(), &server, invocation).await?;
         let [old_ids, new_ids] = [stored, &policy].map(|it| ClusterChoice::of(&it.selector).ids);
         if let Some(warning) = CLUSTERS.replacement_warning(&old_ids, &new_ids) {
@@ -228,7 +231,13 @@ impl Update {
             policy.take_over = false;
         }
         no_match::warn_of_selector(&server, &policy.selector).await;
-        change(&server, name, Some(&policy), version, &self.options).await
+        let request = SetPolicyRequest {
+            policy: Some(policy),
+            if_version: version.clone(),
+            force,
+            ..<_>::default()
+        };
+        change(&server, name, Some(&request), &self.options).await
     }
 }
 
@@ -258,11 +267,10 @@ async fn definitions(server: &Server) -> Result<Vec<PolicyStatus>, Failure> {
 async fn change(
     server: &Server,
     name: &str,
-    policy: Option<&AccessPolicy>,
-    if_version: &str,
+    policy: Option<&SetPolicyRequest>,
     options: &ConfirmOptions,
 ) -> Result<(), Failure> {
-    let mut plan = send(server, name, policy, if_version, Mode::DryRun).await?;
+    let mut plan = send(server, name, policy, Mode::DryRun).await?;
     let effects = plan.effects.clone().unwrap_or_default();
     let shown = plan_text(name, &plan);
     options.show_plan(&shown)?;
@@ -274,14 +282,14 @@ async fn change(
                 plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
                     && effects::are_same(&effects, &current.effects.clone().unwrap_or_default())
             };
-            let current = Box::pin(send(server, name, policy, if_version, Mode::DryRun));
+            let current = Box::pin(send(server, name, policy, Mode::DryRun));
             options.confirm(&question, &shown, current, is_same).await?;
         } else if let (Some(old), Some(new)) = (&plan.previous, &plan.current)
             && !dropped_settings(old, new).is_empty()
         {
             options.ask_person("This removes settings from the policy")?;
         }
-        plan = send(server, name, policy, if_version, Mode::Execute).await?;
+        plan = send(server, name, policy, Mode::Execute).await?;
     }
 
     output::data(&match options.remote.output {
@@ -314,20 +322,13 @@ fn question(name: &str, plan: &PolicyPlan, effects: &Effects) -> Option<String> 
 async fn send(
     server: &Server,
     name: &str,
-    policy: Option<&AccessPolicy>,
-    if_version: &str,
+    policy: Option<&SetPolicyRequest>,
     mode: Mode,
 ) -> Result<PolicyPlan, Failure> {
     let mut client = server.management();
     let dry_run = mode == Mode::DryRun;
-    let response = if policy.is_some() {
-        let request = SetPolicyRequest {
-            policy: policy.cloned(),
-            dry_run,
-            keep_newer: false,
-            if_version: if_version.to_owned(),
-        };
-        server.call(client.set_policy(request)).await
+    let response = if let Some(request) = policy {
+        server.call(client.set_policy(SetPolicyRequest { dry_run, ..request.clone() })).await
     } else {
         let request = RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
         server.call(client.remove_policy(request)).await

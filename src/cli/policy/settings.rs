@@ -67,6 +67,9 @@ pub(super) struct Settings {
     /// A note for other administrators.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Accept a principal that is evidently a mistake, such as a known address in another case.
+    #[arg(long)]
+    pub(super) force: bool,
 }
 
 impl Settings {

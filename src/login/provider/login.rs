@@ -10,6 +10,7 @@ use muster_log::{BrowserSession, Grant, IssueCode, Person};
 use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::addresses::current_address;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
@@ -236,7 +237,15 @@ impl Provider {
         // A session is checked at each use, as a refresh token is.
         requirements.offline_access |= self.has_sessions();
 
-        let checked = connector.check_password(name, password, requirements).await;
+        let mut checked = connector.check_password(name, password, requirements).await;
+        if let Ok(Some(identity)) = &checked
+            && let Some(email) = other_known_address(view, &login.transaction.connector, identity)
+        {
+            // The directory keeps this address if the entry still has it among several.
+            checked = connector
+                .refresh(ConnectorIdentity { email, ..identity.clone() }, requirements)
+                .await;
+        }
         if let Err(ConnectorError::Denied(reason)) = &checked {
             // The connector has not told the ID of the account, so only the audit log gets the name.
             let account = AccountRef { connector: &login.transaction.connector, user_id: "" };
@@ -523,6 +532,22 @@ pub(super) fn person_record(
         directory_server: identity.directory_server.unwrap_or_default(),
         other_names: identity.other_names,
     })
+}
+
+/// The address of the last login, if a user of a directory now has another one.
+fn other_known_address(
+    view: &ProviderView,
+    connector: &str,
+    identity: &ConnectorIdentity,
+) -> Option<String> {
+    identity.directory_server.as_ref()?;
+    let account = view
+        .state
+        .accounts()
+        .stored_account(AccountRef { connector, user_id: &identity.user_id })?;
+    let known =
+        current_address(account).filter(|it| !it.is_passed_on && it.email != identity.email)?;
+    Some(known.email.clone())
 }
 
 /// The identity of a stored person, who has authenticated at `signed_in_us`.

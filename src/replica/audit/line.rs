@@ -12,8 +12,8 @@ use time::format_description::well_known::Rfc3339;
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuditLine {
     pub record: AuditRecord,
-    /// The hash of the previous record.
-    pub previous: Digest,
+    /// The hash of the previous record. None for a record that has left the hash chain.
+    pub previous: Option<Digest>,
 }
 
 /// Why a line is not a valid audit record.
@@ -69,7 +69,7 @@ impl AuditLine {
             refusal: record.refusal.clone(),
             request_id: record.request_id.clone(),
             count: record.count,
-            previous: hex::encode(self.previous),
+            previous: self.previous.map(hex::encode).unwrap_or_default(),
             hash: hex::encode(&record.hash),
         };
         // Never fails for strings and numbers.
@@ -99,7 +99,10 @@ impl AuditLine {
             Digest::try_from(bytes).map_err(|_| AuditLineError::Field(name))
         };
         let line = AuditLine {
-            previous: digest("previous", &fields.previous)?,
+            previous: match fields.previous.as_str() {
+                "" => None,
+                text => Some(digest("previous", text)?),
+            },
             record: AuditRecord {
                 sequence: fields.sequence,
                 time_us,
@@ -146,7 +149,7 @@ pub(super) mod tests {
             };
             let hash = chain::hash(&previous, &record);
             record.hash = hash.to_vec().into();
-            let line = AuditLine { record, previous };
+            let line = AuditLine { record, previous: Some(previous) };
             previous = hash;
             line
         };

@@ -7,13 +7,15 @@ use muster_state::audit::chain::{ChainError, ChainLink};
 use super::line::{AuditLine, AuditLineError};
 
 /// A valid chain of audit records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VerifiedChain {
     /// The predecessor of the first record, as stated by that record.
     pub anchor: ChainLink,
     pub last: ChainLink,
     /// The number of records.
     pub records: u64,
+    /// The number of records before the chain, which cannot be verified.
+    pub unchained: u64,
 }
 
 /// Why verification failed. Lines are counted from 1.
@@ -37,8 +39,7 @@ pub enum VerifyError {
 
 /// Verifies a file of audit records up to the first invalid line.
 pub fn verify(file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
-    let mut found =
-        VerifiedChain { anchor: ChainLink::default(), last: ChainLink::default(), records: 0 };
+    let mut found = VerifiedChain::default();
     for (number, text) in (1..).zip(file.lines()) {
         let text = text?;
         let text = text.trim_start_matches('\u{feff}').trim();
@@ -52,14 +53,22 @@ pub fn verify(file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
             source,
         })?;
         let sequence = line.record.sequence;
+        let Some(previous) = line.previous else {
+            if found.records > 0 {
+                return Err(VerifyError::Previous { line: number, sequence });
+            }
+            found.unchained += 1;
+            continue;
+        };
+
         if found.records == 0 {
             // Record 1 has no predecessor.
             let before = sequence.saturating_sub(1);
-            let hash = if before == 0 { ChainLink::default().hash } else { line.previous };
+            let hash = if before == 0 { ChainLink::default().hash } else { previous };
             found.anchor = ChainLink { sequence: before, hash };
             found.last = found.anchor;
         }
-        if line.previous != found.last.hash {
+        if previous != found.last.hash {
             return Err(VerifyError::Previous { line: number, sequence });
         }
         found.last = found

@@ -11,6 +11,7 @@
 //! repetition.
 
 mod aggregation;
+pub mod blocks;
 pub mod chain;
 pub(crate) mod class;
 pub(super) mod command_records;
@@ -21,7 +22,7 @@ mod shares;
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
 use muster_log::caller::Who;
 use muster_log::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind, ServedCall,
@@ -30,6 +31,7 @@ use muster_system::saturating_cast;
 
 use self::aggregation::AggregationWindow;
 pub use self::aggregation::{AggregationKey, FreeSlots, host};
+use self::blocks::ChainRecords;
 use self::chain::ChainLink;
 use self::class::{RecordClass, is_read, stated_class};
 use self::command_records::RecordPolicy;
@@ -55,13 +57,12 @@ pub const TOTP_WRONG: &str = "TOTP_WRONG";
 
 #[derive(Clone, Debug, Default)]
 pub struct AuditLog {
-    /// Oldest first.
-    pub(crate) records: Vector<Arc<AuditRecord>>,
+    pub(crate) records: ChainRecords,
     /// The number of these records by principal, without zeros.
     counts: OrdMap<String, u64>,
     pub(crate) anchor: ChainLink,
     pub(crate) reserve: Reserve,
-    retention: Retention,
+    pub(crate) retention: Retention,
     pub(crate) deleted: Deletions,
     window: AggregationWindow,
 }
@@ -74,7 +75,10 @@ pub struct Retention {
 
 impl Default for Retention {
     fn default() -> Retention {
-        Retention { records: limits::AUDIT_RECORDS_DEFAULT, seconds: limits::AUDIT_SECONDS_DEFAULT }
+        Retention {
+            records: limits::AUDIT_RECORDS_AT_LEVEL_11,
+            seconds: limits::AUDIT_SECONDS_DEFAULT,
+        }
     }
 }
 
@@ -100,7 +104,7 @@ impl AuditLog {
 
     /// The newest record, or the anchor if there are no records.
     pub fn last(&self) -> ChainLink {
-        self.records.last().map_or(self.anchor, |record| ChainLink::of(record))
+        self.records.last().map_or(self.anchor, ChainLink::of)
     }
 
     /// The number of records, including the reserve.
@@ -121,26 +125,47 @@ impl AuditLog {
         u64::try_from(self.records.len()).is_ok_and(|len| len >= self.retention.records)
     }
 
-    pub fn get(&self, sequence: u64) -> Option<&Arc<AuditRecord>> {
-        let position = sequence.checked_sub(self.anchor.sequence)?.checked_sub(1)?;
-        self.records.get(usize::try_from(position).ok()?)
+    /// One record of the chain. To read several, [`AuditLog::after`] is much faster.
+    pub fn get(&self, sequence: u64) -> Option<Arc<AuditRecord>> {
+        self.after(sequence.checked_sub(1)?).next().filter(|record| record.sequence == sequence)
     }
 
-    /// The records of the chain and the reserve before a sequence number, newest first.
-    pub fn newest_before(&self, sequence: u64) -> impl Iterator<Item = &AuditRecord> {
-        let end = sequence.min(self.last().sequence.saturating_add(1));
-        let chain = (self.anchor.sequence.saturating_add(1)..end).rev();
-        let chain = chain.filter_map(|number| self.get(number)).map(AsRef::as_ref);
-        chain.chain(self.reserve.before(sequence).rev())
+    /// The records of the chain after a sequence number, oldest first.
+    pub fn after(
+        &self,
+        sequence: u64,
+    ) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + Send + use<> {
+        self.records.from(self.count_up_to(sequence))
     }
 
     /// The records of the chain, oldest first.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &AuditRecord> {
-        self.records.iter().map(AsRef::as_ref)
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + use<> {
+        self.after(0)
+    }
+
+    /// The records of the reserve after a sequence number, oldest first.
+    pub fn reserved_after(
+        &self,
+        sequence: u64,
+    ) -> impl Iterator<Item = Arc<AuditRecord>> + Send + use<> {
+        let records = self.reserve.records.clone().into_iter().map(|(_, record)| record);
+        records.filter(move |record| record.sequence > sequence)
+    }
+
+    /// The records of the chain and the reserve before a sequence number, newest first.
+    pub fn newest_before(&self, sequence: u64) -> impl Iterator<Item = Arc<AuditRecord>> {
+        let chain = self.records.range(0, self.count_up_to(sequence.saturating_sub(1)));
+        let reserve = self.reserve.records.range(..sequence).map(|(_, record)| Arc::clone(record));
+        chain.rev().chain(reserve.rev())
+    }
+
+    /// The number of the chain's records up to a sequence number.
+    fn count_up_to(&self, sequence: u64) -> usize {
+        saturating_cast::<usize>(sequence.saturating_sub(self.anchor.sequence))
     }
 
     /// The administrative changes since this time, newest first.
-    pub(crate) fn changes_since(&self, time: LogTime) -> impl Iterator<Item = &AuditRecord> {
+    pub(crate) fn changes_since(&self, time: LogTime) -> impl Iterator<Item = Arc<AuditRecord>> {
         let recent = self.newest_before(u64::MAX).take_while(move |record| record.time() >= time);
         recent.filter(|record| RecordClass::of(record) == RecordClass::Change)
     }
@@ -202,7 +227,7 @@ impl AuditLog {
         maximum: usize,
         is_similar: impl Fn(&AuditRecord) -> bool,
     ) -> bool {
-        let newest = self.records.iter().rev().take(limits::AUDIT_SEARCHED_MAX);
+        let newest = self.records.recent().take(limits::AUDIT_SEARCHED_MAX);
         let recent = newest.take_while(|record| record.time() + limits::AUDIT_WINDOW > now);
         let alike = recent.filter(|record| {
             record.principal == event.principal
@@ -239,20 +264,19 @@ impl AuditLog {
 
     fn push(&mut self, record: Arc<AuditRecord>) {
         *self.counts.entry(record.principal.clone()).or_default() += 1;
-        self.records.push_back(record);
+        self.records.push(record);
     }
 
     /// Deletes the oldest records beyond the retention, a limited number per entry. `writer` is the
     /// principal of the newest record.
     fn trim(&mut self, at: AppliedEntry, writer: &str) {
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
-            let Some(oldest) = self.records.front().cloned() else { break };
             let len = saturating_cast::<u64>(self.records.len());
-            if len <= self.retention.records && !self.retention.has_expired(&oldest, at.time) {
-                break;
-            }
+            let retention = self.retention;
+            let is_excess =
+                |it: &AuditRecord| len > retention.records || retention.has_expired(it, at.time);
+            let Some(oldest) = self.records.pop_if(is_excess) else { break };
 
-            self.records.pop_front();
             self.anchor = ChainLink::of(&oldest);
             let own = self.counts.remove(&oldest.principal).unwrap_or_default();
             if own > 1 {
@@ -289,7 +313,8 @@ impl AuditLog {
     /// Whether the records have no gaps and the hash chain of the newest ones is valid.
     pub(crate) fn is_consistent(&self) -> bool {
         let first = self.anchor.sequence.saturating_add(1);
-        let numbered = self.iter().zip(first..).all(|(record, number)| record.sequence == number);
+        let numbered = self.records.first().is_none_or(|record| record.sequence == first)
+            && self.count_up_to(self.last().sequence) == self.records.len();
         let is_reserve_older = self.reserve.before(first).count() == self.reserve.len();
         numbered && self.are_newest_links_valid() && is_reserve_older
     }
@@ -299,11 +324,11 @@ impl AuditLog {
         let start = self.last().sequence.saturating_sub(VERIFIED_LINKS).max(self.anchor.sequence);
         let mut previous = match start {
             number if number == self.anchor.sequence => Some(self.anchor),
-            number => self.get(number).map(|record| ChainLink::of(record)),
+            number => self.get(number).map(|record| ChainLink::of(&record)),
         };
         for number in start.saturating_add(1)..=self.last().sequence {
             previous = match (previous, self.get(number)) {
-                (Some(previous), Some(record)) => previous.verify_next(record).ok(),
+                (Some(previous), Some(record)) => previous.verify_next(&record).ok(),
                 _ => None,
             };
         }

@@ -7,21 +7,21 @@
 //!
 //! 1. `AuditState`, with the anchor, the retention and the aggregation window.
 //! 2. The reserve, oldest first. None of its records is newer than the anchor.
-//! 3. The chain, oldest first. It starts right after the anchor.
+//! 3. The chain, oldest first. It starts right after the anchor, and is mostly in compressed `blocks`.
 
 use std::sync::Arc;
 
 use muster_log::record::Kind;
-use muster_log::{AuditRecord, AuditRecords, AuditState};
+use muster_log::{AuditBlock, AuditRecord, AuditRecords, AuditState};
 
 use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
-use super::{AuditLog, Deletions, Retention};
-use crate::level::AppliedEntry;
+use super::{AuditLog, Deletions, Retention, blocks};
+use crate::level::{AppliedEntry, Feature};
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
 
 impl AuditLog {
-    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self, at: AppliedEntry) -> impl Iterator<Item = Kind> + Send + '_ {
         let state = AuditState {
             anchor_sequence: self.anchor.sequence,
             anchor_hash: self.anchor.hash.to_vec().into(),
@@ -33,8 +33,11 @@ impl AuditLog {
             changes_deleted_until_us: self.deleted.changes_until.as_micros(),
         };
 
-        let chained = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
-            .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: false }));
+        let chained: Box<dyn Iterator<Item = Kind> + Send> = if at.has(Feature::AuditBlocks) {
+            Box::new(self.records.stored())
+        } else {
+            Box::new(blocks::chunks(self.iter()))
+        };
         let reserve = RecordChunks::of(self.reserve.before(u64::MAX).cloned())
             .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: true }));
         std::iter::once(Kind::Audit(state)).chain(reserve).chain(chained)
@@ -71,11 +74,18 @@ impl AuditLog {
             last = last
                 .verify_next(&record)
                 .map_err(|_| StateLoadError::OrderWrong("audit records"))?;
-            // The decoded hash would keep the whole chunk of the snapshot in memory.
-            let hash = last.hash.to_vec().into();
-            self.push(Arc::new(AuditRecord { hash, ..record }));
+            self.push(Arc::new(blocks::own_hash(record)));
         }
         Ok(())
+    }
+
+    pub(crate) fn load_block(
+        &mut self,
+        at: AppliedEntry,
+        block: &AuditBlock,
+    ) -> Result<(), StateLoadError> {
+        let records = blocks::unpack(block).ok_or(StateLoadError::FieldDamaged("audit block"))?;
+        self.load_records(at, AuditRecords { records, are_displaced: false })
     }
 
     /// The reserve has gaps, so only the order of its records is checked, and not their hashes.

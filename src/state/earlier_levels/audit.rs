@@ -20,7 +20,7 @@ impl AuditLog {
     /// Only the chain is known to be complete.
     pub(crate) fn deletions_at_level_7(&self) -> Deletions {
         let reserved = saturating_cast::<u64>(self.reserve.len());
-        match self.records.front() {
+        match self.records.first() {
             Some(oldest) if self.anchor.sequence > reserved => {
                 let time = oldest.time();
                 Deletions { records_until: time, changes_until: time }

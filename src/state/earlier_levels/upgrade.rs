@@ -42,6 +42,10 @@ impl State {
             self.audit.start_keeping_changes(after);
             self.monitor().start_own_timeline();
         }
+        // A group with records may have been given its retention, which only its settings change.
+        if gains(Feature::AuditBlocks) && self.audit.is_empty() {
+            self.audit.retention.records = limits::AUDIT_RECORDS_MAX;
+        }
         if gains(Feature::Timelines) {
             self.monitor().add_alarms_to_open_incidents(after.time);
         }

@@ -49,6 +49,11 @@ pub fn kind_name(kind: FleetEventKind) -> String {
         .collect()
 }
 
+/// A kind in a sentence, such as `license expiring`.
+pub fn kind_words(kind: FleetEventKind) -> String {
+    kind.as_str_name().trim_start_matches("FLEET_EVENT_KIND_").replace('_', " ").to_lowercase()
+}
+
 /// The name of a severity; empty without a notification.
 pub fn severity_name(severity: Severity) -> &'static str {
     match severity {

@@ -21,7 +21,7 @@ pub use self::certificate::Certificate;
 pub use self::details::{Closure, Details};
 pub use self::event::{Event, Suppression};
 pub use self::ids::{event_id, parse_event_id};
-pub use self::kinds::{all_kinds, is_about_cluster, kind_name, severity_name};
+pub use self::kinds::{all_kinds, is_about_cluster, kind_name, kind_words, severity_name};
 pub use self::outage::{Outage, OutageStage};
 use crate::auth::principal::Principal;
 use crate::earlier_levels::monitoring::level2::EventWindows;

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{Rejection, SetClusterAttributes};
 
 use super::attributes::{Attributes, check_interval, check_labels, check_value};
 use super::{Cluster, Fleet};
+use crate::level::{AppliedEntry, Feature};
 use crate::names::{NoteRule, check_visible};
-use crate::texts::{format_seconds, sanitized};
+use crate::texts::{duration_words, sanitized};
 use crate::time::{DurationExt as _, LogTime};
 use crate::{limits, rejection, selector};
 
@@ -69,37 +71,41 @@ pub(crate) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(
     limits::check_text("reason", reason, limits::MAINTENANCE_REASON_BYTES_MAX)
 }
 
-/// Describes a maintenance, such as `maintenance reboot for 30m00s (new disk)`.
+/// Describes a silence with an end, such as `silence reboot for 30m (new disk)`.
 pub(crate) fn describe_maintenance(
     until: LogTime,
     name: &str,
     reason: &str,
-    now: LogTime,
+    at: AppliedEntry,
 ) -> String {
-    if until <= now {
-        return "no maintenance".to_owned();
+    let noun = at.words("silence", "maintenance");
+    if until <= at.time {
+        return format!("no {noun}");
     }
-    let duration = format_seconds((until - now).started_seconds());
+    let duration = at.seconds_text((until - at.time).started_seconds());
     let name = if name.is_empty() { String::new() } else { format!(" {name}") };
     let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
-    format!("maintenance{name} for {duration}{reason}")
+    format!("{noun}{name} for {duration}{reason}")
 }
 
-/// What a command changes, such as `muted, label team=data`.
-pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
+/// What a command changes, such as `region eu, label team=data`.
+pub(crate) fn describe_change(change: &SetClusterAttributes, at: AppliedEntry) -> String {
     let mut parts: Vec<String> = Vec::new();
     match change.muted {
-        Some(true) => parts.push(describe_muted(change.muted_until(), &change.mute_reason, now)),
-        Some(false) => parts.push("unmuted".to_owned()),
+        Some(true) => parts.push(describe_muted(change.muted_until(), &change.mute_reason, at)),
+        Some(false) => parts.push(describe_unmuted(at).to_owned()),
         None => (),
     }
     if let Some(until) = change.maintenance_until() {
         let name = &change.maintenance_name;
-        parts.push(describe_maintenance(until, name, &change.maintenance_reason, now));
+        parts.push(describe_maintenance(until, name, &change.maintenance_reason, at));
     }
 
     match change.interval_ms {
         Some(0) => parts.push("learned interval".to_owned()),
+        Some(milliseconds) if at.has(Feature::PlainRecords) => {
+            parts.push(format!("interval {}", duration_words(Duration::from_millis(milliseconds))));
+        }
         Some(milliseconds) => parts.push(format!("interval {milliseconds}ms")),
         None => (),
     }
@@ -122,13 +128,18 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
     sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
 }
 
-pub(crate) fn describe_muted(until: LogTime, reason: &str, now: LogTime) -> String {
-    let duration = match (until - now).started_seconds() {
+pub(crate) fn describe_muted(until: LogTime, reason: &str, at: AppliedEntry) -> String {
+    let silenced = at.words("silenced", "muted");
+    let duration = match (until - at.time).started_seconds() {
         0 => String::new(),
-        seconds => format!(" for {}", format_seconds(seconds)),
+        seconds => format!(" for {}", at.seconds_text(seconds)),
     };
     match reason {
-        "" => format!("muted{duration}"),
-        reason => format!("muted{duration} ({reason})"),
+        "" => format!("{silenced}{duration}"),
+        reason => format!("{silenced}{duration} ({reason})"),
     }
+}
+
+pub(crate) fn describe_unmuted(at: AppliedEntry) -> &'static str {
+    at.words("no longer silenced", "unmuted")
 }

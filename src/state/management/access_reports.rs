@@ -11,11 +11,13 @@ use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess};
 use muster_pachyderm::auth_v2::Permission;
 use muster_system::saturating_cast;
 use muster_types::sync_report::ACCESS_PART_BYTES_MAX;
+use muster_types::v1::ClusterMember;
 use muster_types::v1::{AccessFacts, AccessRequest};
 use prost::Message as _;
 
 use super::Agents;
 use super::access_index::AccessIndex;
+use super::access_views::{MemberView, Members, Outline};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
@@ -54,16 +56,33 @@ impl AccessReport {
         all
     }
 
+    /// The report without its members, who are most of it.
+    pub fn outline(&self) -> AccessFacts {
+        let mut all = Outline::default();
+        for part in &self.parts {
+            if all.merge(part.facts.clone()).is_err() {
+                "a part of the report is damaged".clone_into(&mut all.omission);
+            }
+        }
+        all.into()
+    }
+
+    /// The members for which `is_wanted` holds. The others cost no copy of their names.
+    pub fn members(&self, is_wanted: impl Fn(&MemberView) -> bool) -> Vec<ClusterMember> {
+        let parts = self.parts.iter().filter_map(|part| Members::decode(part.facts.clone()).ok());
+        parts.flat_map(|part| part.members).filter(is_wanted).map(|it| it.to_member()).collect()
+    }
+
     /// The report as if the cluster had only these principals. The cost depends only on their
     /// bindings.
     pub fn facts_of<'a>(&self, principals: impl IntoIterator<Item = &'a str>) -> AccessFacts {
         self.index.get_or_init(|| AccessIndex::new(self.facts())).facts_of(principals)
     }
 
-    /// The last part, which has `omission` and `has_exact_groups` of the whole report.
+    /// The outline of the last part, which has `omission` and `has_exact_groups` of the whole report.
     pub fn last_part(&self) -> AccessFacts {
-        let last = self.parts.last().map(|part| AccessFacts::decode(part.facts.clone()));
-        last.and_then(Result::ok).unwrap_or_default()
+        let last = self.parts.last().map(|part| Outline::decode(part.facts.clone()));
+        last.and_then(Result::ok).unwrap_or_default().into()
     }
 
     fn bytes(&self) -> usize {

@@ -7,6 +7,7 @@
 
 mod access_index;
 pub mod access_reports;
+pub mod access_views;
 mod announced_ca;
 mod checks;
 pub mod clusters;

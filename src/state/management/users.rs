@@ -66,18 +66,6 @@ impl KnownUsers {
         Some(newest_record.user.as_str())
     }
 
-    /// How logins spell the group `principal`, if none has had exactly this spelling.
-    pub fn other_spelling_of_group(&self, principal: &str) -> Option<String> {
-        let name = principal.strip_prefix(GROUP_PREFIX)?;
-        let groups = || self.iter().flat_map(|user| &user.groups);
-        if groups().any(|group| group == name) {
-            return None;
-        }
-        groups()
-            .find(|group| case::is_same(group, name))
-            .map(|group| format!("{GROUP_PREFIX}{group}"))
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
         self.by_name.values().map(Arc::as_ref)
     }

@@ -3,26 +3,30 @@
 
 use muster_log::{Downtime, DowntimeCause, FleetEventKind as Kind, Severity};
 use muster_types::component::Component;
+use std::time::Duration;
 
 use super::Evaluator;
-use crate::events::{Certificate, Details, Event, Outage, OutageStage, kind_name};
+use crate::events::{Certificate, Details, Event, Outage, OutageStage, kind_words};
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
-use crate::texts::format_seconds;
-use crate::time::LogTime;
+use crate::texts::duration_words;
+use crate::time::{DurationExt as _, LogTime};
 pub use muster_types::component::LOCKED_OUT;
 
 /// Describes an event, such as `cluster pach-1 is unknown: three heartbeats are missing`.
 pub fn event_sentence(event: &Event) -> String {
     let subject = &event.subject;
     let cluster = format!("cluster {subject}");
-    let duration = format_seconds(event.duration.as_secs());
+    let duration = whole_seconds(event.duration);
 
     match &event.details {
         Details::Plain(Kind::RegionDisconnected) if event.severity == Severity::Warning => format!(
             "no replica in region {subject} responds to the leader; this pages if its clusters stay unheard"
         ),
+        Details::Plain(Kind::LeaderChanged) if event.duration.as_secs() == 0 => {
+            "new leader, heartbeats were delayed for less than a second".to_owned()
+        }
         Details::Plain(kind) | Details::Member { kind, .. } => {
             plain_sentence(*kind, &cluster, subject, &duration)
         }
@@ -47,6 +51,8 @@ pub fn event_sentence(event: &Event) -> String {
             format!("{cluster} has a warning{}", after(": ", warning))
         }
         Details::SilenceStarted { target, reason } => {
+            // Its end was computed a moment before it started.
+            let duration = duration_words(Duration::from_secs(event.duration.started_seconds()));
             format!("{} started for {duration}{}", silence(subject, target), after(": ", reason))
         }
         Details::SilenceEnded { target } => format!("{} ended", silence(subject, target)),
@@ -109,7 +115,7 @@ pub fn event_sentence(event: &Event) -> String {
             if OutageStage::of_kind(*problem).is_some() {
                 return update_sentence(event, &cluster);
             }
-            update_sentence(event, format!("{} {subject}", kind_name(*problem)).trim_end())
+            update_sentence(event, format!("{} {subject}", kind_words(*problem)).trim_end())
         }
     }
 }
@@ -127,10 +133,7 @@ pub fn update_sentence(event: &Event, topic: &str) -> String {
         }
         Details::Resolved { closure, reason, .. } => {
             let ends = if closure.is_none() { "is resolved" } else { "ends without a recovery" };
-            format!(
-                "{incident} {ends} after {}: {reason}",
-                format_seconds(event.duration.as_secs())
-            )
+            format!("{incident} {ends} after {}: {reason}", whole_seconds(event.duration))
         }
         _ => event_sentence(event),
     }
@@ -160,7 +163,7 @@ fn plain_sentence(kind: Kind, clusters: &str, subject: &str, duration: &str) -> 
             )
         }
         Kind::MaintenanceOverrun => {
-            format!("{clusters} had a problem at the end of the maintenance")
+            format!("{clusters} had a problem at the end of a silence")
         }
         Kind::LeaderChanged => format!("new leader, heartbeats were delayed for up to {duration}"),
         Kind::MemberJoined => format!("replica {subject} joined the group"),
@@ -317,6 +320,10 @@ pub fn downtime_cause(downtime: &Downtime) -> &str {
     }
 }
 
+fn whole_seconds(duration: Duration) -> String {
+    duration_words(Duration::from_secs(duration.as_secs()))
+}
+
 fn missing(heartbeats: u64) -> String {
     match heartbeats {
         1 => "one heartbeat is missing".to_owned(),
@@ -336,7 +343,7 @@ pub fn state_sentence(
     let absence = evaluator.absence(cluster);
     let unheard = now - evaluator.last_heartbeat(cluster);
     let is_overdue = unheard > absence.interval.saturating_add(absence.slack());
-    let unheard = format_seconds(unheard.as_secs());
+    let unheard = whole_seconds(unheard);
     if evaluator.has_current_problem(cluster, now) {
         return problem_sentence(cluster.problem());
     }
@@ -381,7 +388,7 @@ fn problem_sentence(problem: &str) -> String {
 fn silence(name: &str, target: &Option<String>) -> String {
     let target = target.as_deref().unwrap_or("all clusters");
     let name = if name.is_empty() { String::new() } else { format!(" {name}") };
-    format!("maintenance{name} of {target}")
+    format!("silence{name} of {target}")
 }
 
 /// An optional part of a sentence, after its `separator`.

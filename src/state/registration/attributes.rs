@@ -57,7 +57,7 @@ impl ReplicatedCommand for SetClusterAttributes {
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
-        let change = describe_change(self, state.time);
+        let change = describe_change(self, state.entry());
         Some(match (self.clusters.as_slice(), self.filter.as_str()) {
             ([_], _) => change,
             (ids, "") => format!("{change}; IDs: {}", ids.join(", ")),
@@ -78,7 +78,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         }
         let AttributePlan { changed, changes_policies } = plan(self, state, caller)?;
 
-        let description = describe_change(self, state.time);
+        let description = describe_change(self, state.entry());
         if self.maintenance_until().is_some() {
             state.monitor().record_silences(&changed, caller.name());
         }

@@ -57,7 +57,8 @@ impl ReplicatedCommand for EnrollCluster {
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
-        let attributes = describe_change(&attribute_change(self.attributes.as_ref()), state.time);
+        let attributes =
+            describe_change(&attribute_change(self.attributes.as_ref()), state.entry());
         let clients = self.clients.iter().map(|client| format!("client {}", client.id));
         let parts = clients.chain([attributes]).filter(|part| !part.is_empty());
         parts.reduce(|all, next| format!("{all}, {next}"))
@@ -501,7 +502,7 @@ impl Enrollment<'_> {
             // The new revision tells the agent that there are other policies to fetch.
             state.management.next_revision(state.time);
         }
-        let description = describe_change(change, state.time);
+        let description = describe_change(change, state.entry());
         state.monitor().set_attributes(id, Arc::new(new), self.caller.name(), &description);
         Ok(())
     }

@@ -57,7 +57,7 @@ fn replica_after(script: &str) -> ScriptReplica {
 }
 
 pub(super) fn verified(state: &State) -> Result<ChainLink, ChainError> {
-    state.audit().iter().try_fold(state.audit().anchor(), ChainLink::verify_next)
+    state.audit().iter().try_fold(state.audit().anchor(), |link, record| link.verify_next(&record))
 }
 
 fn format_record(record: &AuditRecord) -> String {
@@ -85,7 +85,8 @@ fn format_record(record: &AuditRecord) -> String {
 fn check(script: &str, expected: &Expect) {
     let replica = replica_after(script);
     assert_eq!(verified(&replica.state), Ok(replica.state.audit().last()));
-    let lines: Vec<String> = replica.state.audit().iter().map(format_record).collect();
+    let lines: Vec<String> =
+        replica.state.audit().iter().map(|record| format_record(&record)).collect();
     expected.assert_eq(&format!("{}\n", lines.join("\n")));
 }
 
@@ -238,7 +239,7 @@ const SECURED: &str = "
 ";
 
 fn records_after(replica: &ScriptReplica, known: usize) -> Vec<String> {
-    replica.state.audit().iter().skip(known).map(format_record).collect()
+    replica.state.audit().iter().skip(known).map(|record| format_record(&record)).collect()
 }
 
 #[test]

@@ -319,7 +319,7 @@ fn audit_names_both_deployments_of_a_replaced_registration() {
              update c secret=u deployment=two",
         );
         let resources: Vec<_> =
-            replica.state.audit().iter().skip(2).map(|it| it.resource.as_str()).collect();
+            replica.state.audit().iter().skip(2).map(|it| it.resource.clone()).collect();
         assert_eq!(resources, [resource, "cluster:c"]);
     }
 }

@@ -18,7 +18,7 @@ const HOUR: u64 = 60 * 60;
 const DAY: u64 = 24 * HOUR;
 const DAYS: u64 = 400;
 
-/// A company with 300 clusters and 2,000 users, and with 400 logins, 500 jobs and 20 changes a day.
+/// A company with 300 clusters and 2,000 users, and with 1,000 logins and 20 changes a day.
 struct Years {
     company: Company,
     /// The size of the company, in percent of that one.
@@ -57,7 +57,7 @@ impl Years {
             self.run(day * DAY + hour * HOUR, &format!("heartbeat unsteady/s every=3600 {report}"));
         }
 
-        let logins: Vec<ServedCall> = (0..self.scaled(400 + 500)).map(|_| self.login()).collect();
+        let logins: Vec<ServedCall> = (0..self.scaled(1000)).flat_map(|_| self.login()).collect();
         for calls in logins.chunks(limits::AUDIT_CALLS_MAX) {
             self.company.apply(&internal(Kind::RecordCalls(RecordCalls { calls: calls.to_vec() })));
         }
@@ -70,15 +70,35 @@ impl Years {
         }
     }
 
-    fn login(&mut self) -> ServedCall {
+    /// A login at the provider, and the token of Muster for it.
+    fn login(&mut self) -> [ServedCall; 2] {
         self.logins += 1;
-        let user = self.logins % self.scaled(2000);
-        let line = format!(
-            "record-calls auth_v2.API/Authenticate by=t{user} peer=10.20.30.40:50000 id={:032} \
-             about=token-of-user:employee{user}@company.example",
-            self.logins
-        );
-        ScriptLine::parse(&line).calls().calls.remove(0)
+        // Real requests have random IDs and ports, which cannot be compressed.
+        let random = hex::encode(muster_state::secret::token_digest(&self.logins.to_string()));
+        let port = u16::from_str_radix(&random[..4], 16).unwrap();
+        let user = u64::from_str_radix(&random[4..12], 16).unwrap() % self.scaled(2000);
+        let peer = format!("10.20.{}.{}:{port}", user / 250, user % 250);
+        [
+            (
+                "dex/callback",
+                "login-to-client:pachd-by-connector:company".to_owned(),
+                &random[..32],
+            ),
+            (
+                "auth_v2.API/Authenticate",
+                format!("token-of-user:employee{user}@company.example"),
+                &random[32..],
+            ),
+        ]
+        .map(|(method, resource, id)| {
+            let line =
+                format!("record-calls {method} by=t{user} peer={peer} id={id} about={resource}");
+            let mut call = ScriptLine::parse(&line).calls().calls.remove(0);
+            if let Some(context) = call.context.as_mut().filter(|it| it.rpc.contains("callback")) {
+                "GET /callback".clone_into(&mut context.rpc);
+            }
+            call
+        })
     }
 
     fn totals(&self, days: &Range<u64>) -> Totals {
@@ -116,17 +136,22 @@ fn at(second: u64) -> LogTime {
 
 #[test]
 fn every_grant_and_the_first_month_are_known_after_400_days() {
-    let state = Years::new(2, limits::AUDIT_RECORDS_DEFAULT * 2 / 100).play();
-    let deleted = state.audit_deletions();
+    let deleted = Years::new(2, 1000).play().audit_deletions();
     assert!(deleted.records_until > at(250 * DAY), "logins have filled the log");
     assert!(deleted.changes_until < at(DAY), "only the setup has expired");
 }
 
 #[test]
+fn the_default_retention_keeps_all_logins_for_400_days() {
+    let deleted = Years::new(2, limits::AUDIT_RECORDS_MAX * 2 / 100).play().audit_deletions();
+    assert!(deleted.records_until < at(DAY), "only the setup has expired");
+}
+
+#[test]
 #[ignore = "takes minutes; prints the figures of docs/reference/limits.md"]
 fn size_after_400_days() {
-    for (percent, audit_records) in [(100, limits::AUDIT_RECORDS_DEFAULT), (1000, 150_000)] {
-        let state = Years::new(percent, audit_records).play();
+    for percent in [100, 1000] {
+        let state = Years::new(percent, limits::AUDIT_RECORDS_MAX).play();
         let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
         let complete = state.time().as_micros() - state.audit_deletions().records_until.as_micros();
         println!(

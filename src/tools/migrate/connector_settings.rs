@@ -56,7 +56,7 @@ pub(super) fn convert(source: &mut ServerData, files: &[ConnectorFile]) -> Resul
                 "its configuration refers to files: copy them, and add {}",
                 missing.join(" ")
             );
-            source.omit(format!("connector {}", connector.id), reason);
+            source.skip(format!("connector {}", connector.id), reason);
             continue;
         }
 

@@ -9,13 +9,14 @@ use muster_cli::arguments::confirm;
 use muster_cli::client::connect::Invocation;
 use muster_cli::client::remote::Remote;
 use muster_cli::output;
-use muster_cli::output::Failure;
+use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_text::file_name;
 
 use super::connector_settings::{self, ConnectorFile};
 use super::group_settings::GroupSettings;
+use super::plan::Omission;
 use super::plan::{Plan, PlanError, Target};
 use super::server_data::ServerData;
 use super::{api_reader, import, plan_format};
@@ -105,7 +106,7 @@ impl Destination {
              the same --data-key-file",
             file.display()
         ));
-        Ok(())
+        require_complete(&plan.omissions)
     }
 
     async fn import_into_group(
@@ -134,7 +135,7 @@ impl Destination {
         print_root_token(generated);
         import::execute(&mut server, &plan.steps, is_auth_on, generated).await?;
         output::write_stderr_line(&format!("imported into {}", server.address));
-        Ok(())
+        require_complete(&plan.omissions)
     }
 
     fn print_plan(&self, source: ServerData, target: Target) -> Result<Plan, Failure> {
@@ -183,6 +184,19 @@ fn plan_failure(error: &PlanError) -> Failure {
             failure.hint("name a file with a valid activation code with --license-file")
         }
     }
+}
+
+/// A pipeline must not go on as if the old server could be switched off.
+fn require_complete(omissions: &[Omission]) -> Result<(), Failure> {
+    let skipped = omissions.iter().filter(|it| it.is_skipped).count();
+    if skipped == 0 {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "the migration has skipped {skipped} item(s), and written all others"
+    ))
+    .hint("the plan lists them with their reasons: create those that you need by hand")
+    .exit(Exit::Degraded))
 }
 
 /// Prints to standard error, so that standard output has only the plan.

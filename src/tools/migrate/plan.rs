@@ -40,6 +40,8 @@ pub(crate) struct Omission {
     pub what: String,
     /// With the consequence or the remedy.
     pub reason: String,
+    /// Whether somebody must create it by hand. The others are what every migration leaves behind.
+    pub is_skipped: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,11 +152,23 @@ impl Planner {
 
     fn omit_step(&mut self, step: &Step, reason: impl Into<String>) {
         self.plan.omitted_clusters += usize::from(matches!(step, Step::Cluster(_)));
-        self.omit(step.describe(), reason);
+        self.skip(step.describe(), reason);
     }
 
     fn omit(&mut self, what: impl Into<String>, reason: impl Into<String>) {
-        self.plan.omissions.push(Omission { what: what.into(), reason: reason.into() });
+        self.plan.omissions.push(Omission {
+            what: what.into(),
+            reason: reason.into(),
+            is_skipped: false,
+        });
+    }
+
+    fn skip(&mut self, what: impl Into<String>, reason: impl Into<String>) {
+        self.plan.omissions.push(Omission {
+            what: what.into(),
+            reason: reason.into(),
+            is_skipped: true,
+        });
     }
 
     /// A group keeps its license, so that one decides what can be migrated.

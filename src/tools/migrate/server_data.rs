@@ -36,6 +36,18 @@ pub(crate) struct ServerData {
 
 impl ServerData {
     pub(crate) fn omit(&mut self, what: impl Into<String>, reason: impl Into<String>) {
-        self.omissions.push(Omission { what: what.into(), reason: reason.into() });
+        self.omissions.push(Omission {
+            what: what.into(),
+            reason: reason.into(),
+            is_skipped: false,
+        });
+    }
+
+    pub(crate) fn skip(&mut self, what: impl Into<String>, reason: impl Into<String>) {
+        self.omissions.push(Omission {
+            what: what.into(),
+            reason: reason.into(),
+            is_skipped: true,
+        });
     }
 }

@@ -13,8 +13,8 @@ const OTHER_ACTIONS: &[(&str, &str, &str)] = &[
     ("HeartbeatEnterprise", "send", "a heartbeat for {}"),
     ("BootstrapIdentity", "configure", "the identity provider"),
     ("EndPolicy", "remove", "the expired policy {}"),
-    ("RemoveAccess", "remove", "access of {}"),
-    ("ReadmitUser", "restore", "the access of {}"),
+    ("RemoveAccess", "lock", "{} for the directory"),
+    ("ReadmitUser", "unlock", "{} for the directory"),
     ("TurnSigningKeys", "rotate", "the signing key"),
     ("PublishSigningKey", "publish", "a new signing key"),
     ("ConfigureAudit", "configure", "the retention of the audit log"),
@@ -23,6 +23,17 @@ const OTHER_ACTIONS: &[(&str, &str, &str)] = &[
 
 pub(super) fn method(rpc: &str) -> &str {
     rpc.rsplit('/').next().unwrap_or(rpc)
+}
+
+/// Whether a search for `text`, in lower case, finds the method. A directory locks and unlocks users
+/// through commands with other names.
+pub fn matches_method(rpc: &str, text: &str) -> bool {
+    let equivalent = match rpc {
+        "RemoveAccess" => "/muster.v1.management/lockuser",
+        "ReadmitUser" => "/muster.v1.management/unlockuser",
+        _ => "",
+    };
+    equivalent.contains(text) || rpc.to_lowercase().contains(text)
 }
 
 /// Whether it is a read that is recorded because it returns a secret.

@@ -5,7 +5,7 @@ use prost_types::Timestamp;
 
 /// The next full minute. People read times without seconds, and a log that is complete after 12:00:55 is not
 /// complete after 12:00.
-pub fn next_minute(time: Timestamp) -> Timestamp {
+fn next_minute(time: Timestamp) -> Timestamp {
     Timestamp { seconds: time.seconds - time.seconds.rem_euclid(60) + 60, nanos: 0 }
 }
 
@@ -34,8 +34,8 @@ pub fn gap_of_list(
     ))
 }
 
-/// A sentence about what is still kept from before the log or its hash chain is complete.
-pub fn kept_changes(gaps: &AuditGaps, format: &dyn Fn(Timestamp) -> String) -> String {
+/// A sentence about what is still kept from before the log is complete.
+fn kept_changes(gaps: &AuditGaps, format: &dyn Fn(Timestamp) -> String) -> String {
     match gaps.changes_deleted_until {
         None => "All administrative changes are still kept.".to_owned(),
         Some(time) if Some(time) == gaps.deleted_until => {

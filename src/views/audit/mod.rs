@@ -7,8 +7,8 @@ mod sentence;
 use muster_proto::v1::AuditRecord;
 use muster_text::csv;
 
-pub use self::actions::is_read;
-pub use self::gaps::{gap_of_list, kept_changes, next_minute};
+pub use self::actions::{is_read, matches_method};
+pub use self::gaps::gap_of_list;
 pub use self::sentence::sentence;
 use crate::fleet::rfc3339;
 

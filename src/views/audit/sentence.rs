@@ -56,9 +56,15 @@ fn with_note(text: &str, note: &str) -> String {
 fn listed(rpc: &str, resource: &str) -> Option<Predicate> {
     let (verb, object) = action_of(rpc)?;
     let (name, change) = resource.split_once(": ").unwrap_or((resource, ""));
+    // The changes of other methods can quote a person.
+    let change = if method(rpc) == "CreateEnrollmentToken" {
+        with_duration(change)
+    } else {
+        change.to_owned()
+    };
     let name = KINDS.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
     let name = if name.is_empty() { "(name not recorded)" } else { name };
-    Some((verb, with_note(&object.replace("{}", name), &with_duration(change))))
+    Some((verb, with_note(&object.replace("{}", name), &change)))
 }
 
 /// Replaces a number of seconds, such as the lifetime of a token, by a readable duration.

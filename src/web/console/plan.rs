@@ -2,7 +2,7 @@
 
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep};
+use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange};
 use muster_views::effects::{are_close, to_confirm};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -19,6 +19,7 @@ pub(super) struct Plan {
     numbers: Vec<u64>,
     /// Even a removal without effects must not hit a replacement with the same name.
     is_removal: bool,
+    pub(super) role_change: Option<RoleChange>,
 }
 
 /// What to say if a change that selects clusters affects none.
@@ -59,7 +60,7 @@ impl Plan {
         if plan.lines.is_empty() {
             plan.lines.extend(without_effects.map(str::to_owned));
         }
-        Ok(Plan { is_removal, ..plan })
+        Ok(Plan { is_removal, role_change: response.role_changes.pop(), ..plan })
     }
 
     /// For a request that `Plan` does not know.
@@ -72,7 +73,7 @@ impl Plan {
         let (stable, numbers) = effects.map(to_confirm).unwrap_or_default();
         let digest = Sha256::new_with_prefix(base).chain_update(stable.encode_to_vec());
         let lines = effects.map(muster_views::effects::lines).unwrap_or_default();
-        Plan { lines, digest: hex::encode(digest.finalize()), numbers, is_removal: false }
+        Plan { lines, digest: hex::encode(digest.finalize()), numbers, ..Plan::default() }
     }
 
     /// The form sends the version as `confirmed`, so that other effects need another confirmation.

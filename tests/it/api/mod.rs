@@ -9,6 +9,7 @@ mod invalid_input;
 mod json;
 pub(crate) mod json_client;
 mod metric_labels;
+mod quotes;
 mod rate_limits;
 mod receiver_credentials;
 mod repeated_requests;

@@ -100,7 +100,6 @@ async fn answers_that_reach_into_deleted_records_say_so() {
     for (line, code, text) in [
         ("audit list --since 365d", 0, "The audit log is complete only from "),
         ("audit list --since 365d", 0, "Administrative changes up to "),
-        ("audit export --since 365d", 0, "hint: list what is kept from before"),
         (&format!("audit verify --expect {expected}"), 7, "the retention has removed"),
         ("audit list --since 2020-01-01 --until 2020-01-01", 0, "no record matches from "),
     ] {
@@ -108,6 +107,16 @@ async fn answers_that_reach_into_deleted_records_say_so() {
         assert!(ran.code == code && ran.err.contains(text), "{line}: {ran:?}");
     }
     assert_eq!(cli.run(&["audit", "list", "--limit", "1"]).err, "");
+
+    let exported = cli.ok(&["audit", "export"]);
+    let listed = cli.ok(&["audit", "list", "-o", "csv", "--no-headers"]);
+    assert_eq!(exported.lines().count(), listed.lines().count());
+    std::fs::write(cli.home().join("all.jsonl"), exported).unwrap();
+    let verified = cli.ok(&["audit", "verify", "--file", "all.jsonl"]);
+    assert!(
+        verified.contains("verified 10 records") && verified.contains("not verified: 1"),
+        "{verified}"
+    );
     assert!(cli.run(&["doctor"]).out.contains("because it is limited to 10 records"));
 }
 
@@ -119,7 +128,7 @@ async fn records_and_events_say_what_was_changed() {
     cli.ok(&["cluster", "label", "-l", "!old", "team=data", "old-", "--yes"]);
     cli.ok(&["cluster", "update", "payroll", "--region", "eu", "--interval", "1m"]);
     let changes = resources(&cli, "SetAttributes");
-    assert_eq!(changes[0], "cluster:payroll: interval 60000ms, region eu");
+    assert_eq!(changes[0], "cluster:payroll: interval 1m, region eu");
     assert!(
         changes[1].starts_with("cluster:payroll: label team=data, no label old"),
         "{changes:?}"
@@ -182,4 +191,22 @@ async fn several_settings_are_checked_and_recorded_together() {
     assert_eq!(resources(&cli, "Membership/SetTimeouts"), timeouts);
     cli.ok(&["data-key", "reencrypt"]);
     assert_eq!(resources(&cli, "Membership/ReencryptSecrets").len(), 1);
+}
+
+#[tokio::test]
+async fn csv_and_periods_have_no_hidden_limit() {
+    let (_replicas, client, cli, _key) = start(&[]).await;
+    for number in 0..120 {
+        let (id, address) = (format!("c{number}"), "grpc://member:1".to_owned());
+        let request = AddClusterRequest { id, address, ..AddClusterRequest::default() };
+        client.license.clone().add_cluster(with_token(request, ROOT_TOKEN)).await.unwrap();
+    }
+    for (flags, records) in [("-o csv", 120), ("--since 1h", 120), ("-o table", 100)] {
+        let line = format!("audit list --rpc AddCluster --resource cluster:c --no-headers {flags}");
+        assert_eq!(
+            cli.ok(&line.split(' ').collect::<Vec<_>>()).lines().count(),
+            records,
+            "{flags}"
+        );
+    }
 }

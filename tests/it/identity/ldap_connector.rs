@@ -53,6 +53,10 @@ async fn a_shared_address_signs_nobody_in_and_a_missing_name_denies_nobody() {
 
     directory.set_attribute("twin2", "mail", "second@example.com");
     assert!(check_password(&config, "twin1", "twin1's secret").await.unwrap().is_some());
+
+    directory.set_attribute("twin2", "mail", "second@example.com\nmail: twin@example.com");
+    assert!(check_password(&config, "twin1", "twin1's secret").await.is_err());
+    assert_eq!(connector(&config).shared_addresses().await.unwrap(), ["twin@example.com"]);
 }
 
 #[tokio::test]

@@ -168,3 +168,58 @@ async fn a_leaver_is_removed_although_a_colleague_has_got_the_address() {
     wait_removed(&root_cli(&company.replicas, 0), "co", &["u0: no longer found in the directory"]);
     assert!(company.signs_in("u1").await);
 }
+
+#[tokio::test]
+async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
+    let Some(company) = Company::start(1, "1s", 0, &json!({})).await else { return };
+    let admin = root_cli(&company.replicas, 0);
+    let run = |line: &str| admin.run(&line.split(' ').collect::<Vec<_>>());
+    let set_addresses = |first: &str, second: &str| {
+        company.ldap.set_attribute(
+            "ann",
+            "mail",
+            &format!("{first}@example.com\nmail: {second}@example.com"),
+        );
+    };
+    set_addresses("former", "x");
+    assert!(company.signs_in("ann").await);
+    for (first, second) in [("ann", "second"), ("second", "ann")] {
+        set_addresses(first, second);
+        assert!(company.signs_in("ann").await);
+    }
+
+    for (principal, right) in [
+        ("user:Ann@example.com", "spells it user:ann@example.com"),
+        ("user:ann", "login name of user:ann@example.com"),
+        ("user:former@example.com", "former address of user:ann@example.com"),
+        ("user:second@example.com", "second address of user:ann@example.com"),
+        ("user:nobody", "e-mail addresses"),
+        ("group:Inner", "spells it group:inner"),
+        ("group:inner,outer", "group:inner and group:outer"),
+    ] {
+        let policy =
+            format!("policy create p --all --role repoReader --principal {principal} --dry-run");
+        for line in [policy, format!("auth set enterprise debugger {principal}")] {
+            let refused = run(&line);
+            assert!(refused.code == 2 && refused.err.contains(right), "{line}: {refused:?}");
+            assert_eq!(run(&format!("{line} --force")).code, 0, "{line}");
+        }
+        let file = format!("role_bindings: {{'{principal}': [debugger, onCall]}}");
+        assert!(admin.run_with(&["apply", "-f", "-"], &file).err.contains(right), "{file}");
+        assert!(run("doctor").out.contains(&format!("{principal} among the roles")));
+        assert!(!run("user describe ann").out.contains("debugger"), "{principal}");
+        assert_eq!(run(&format!("auth set enterprise none {principal}")).code, 0);
+    }
+
+    let newcomer = run("auth set enterprise debugger user:new@example.com");
+    assert!(newcomer.code == 0 && newcomer.err.contains("is unknown"), "{newcomer:?}");
+    run("auth set enterprise onCall group:inner");
+    run("auth set enterprise debugger user:ann@example.com");
+    let missed = run("auth set enterprise none user:ann");
+    assert!(missed.code == 7 && missed.err.contains("for user:ann@example.com"), "{missed:?}");
+    let removed = run("auth set enterprise none user:ann@example.com").err;
+    assert!(
+        removed.contains("has lost debugger") && removed.contains("onCall through group:inner"),
+        "{removed}"
+    );
+}

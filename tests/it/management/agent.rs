@@ -87,6 +87,7 @@ async fn set_policy(management: &ManagementClient<Channel>, roles: &[&str]) {
         ..AccessPolicy::default()
     });
     let request = api::SetPolicyRequest {
+        force: false,
         policy,
         dry_run: false,
         keep_newer: false,

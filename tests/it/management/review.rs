@@ -42,6 +42,17 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,"]);
     assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,"]);
     assert!(!csv.contains(&token));
+    pachd.sign_in("cy@x.example", &["ops"]);
+    pachd.sign_in("di@x.example", &["=nobody"]);
+    assert!(admin.ok(CSV).contains("user:cy@x.example,clusterAdmin"));
+    let table = admin.ok("access list --all");
+    assert!(
+        table.contains("group:ops") && !table.contains("cy@") && table.contains("di@"),
+        "{table}"
+    );
+    assert!(admin.ok("access list cy@x.example").contains("group:ops"));
+    pachd.sign_in("di@x.example", &[]);
+    admin.ok(CSV);
     assert!(admin.ok("access list ann@x.example").contains("repo default/images"));
 
     let findings = admin.json("access list --all --findings --role CLUSTERADMIN --tier production");

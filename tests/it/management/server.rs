@@ -124,6 +124,7 @@ async fn tokens_and_secrets_of_clusters_open_only_what_they_are_for() {
     };
     for dry_run in [true, false] {
         let request = SetPolicyRequest {
+            force: false,
             policy: Some(policy.clone()),
             dry_run,
             keep_newer: false,
@@ -209,6 +210,7 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
         let (principals, roles) = (vec![format!("user:{email}")], owned(&["repoReader"]));
         let policy = AccessPolicy { name: name.to_owned(), principals, roles, ..<_>::default() };
         let request = root(SetPolicyRequest {
+            force: false,
             policy: Some(policy),
             dry_run: false,
             keep_newer: false,

@@ -82,6 +82,15 @@ async function findPolicyChange(page) {
   assert.doesNotMatch(await text(page), /SetPolicy/);
   await record.locator('summary').click();
   assert.match(await record.innerText(), /Management\/SetPolicy/);
+
+  // The filter's times are in the browser's zone, which is nine hours ahead of UTC.
+  const inTokyo = (hours) => new Date(Date.now() + (9 + hours) * HOUR_MS).toISOString().slice(0, 16);
+  for (const [hours, records] of [[0, 1], [-9, 0]]) {
+    await page.getByLabel(`From (${ZONE})`).fill(inTokyo(hours - 1));
+    await page.getByLabel(`Until (${ZONE})`).fill(inTokyo(hours + 1));
+    await press(page, 'Filter');
+    assert.equal(await record.count(), records);
+  }
 }
 
 async function listAdministrators(page) {

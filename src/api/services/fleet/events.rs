@@ -14,6 +14,7 @@ use muster_system::saturating_cast;
 use tonic::Status;
 
 use super::attributes::log_time;
+use super::event_details::details_message;
 use crate::search::Search;
 use crate::stream::StreamSender;
 
@@ -38,6 +39,7 @@ pub(crate) fn event_message(event: &Event) -> FleetEvent {
         message: event_sentence(event),
         index: record.index,
         incident: record.incident,
+        details: Some(details_message(event)),
     }
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod attributes;
 mod availability;
 mod cluster;
+mod event_details;
 mod events;
 pub(super) mod liveness;
 mod query;

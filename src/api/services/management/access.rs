@@ -17,7 +17,7 @@ use tonic::Status;
 use super::View;
 use super::locks::lock_message;
 use super::names::{ResolvedName, resolve};
-use crate::coverage::spelling_warning;
+use crate::principals::Judge;
 use crate::services::fleet::Query;
 
 const LEFTOVERS_MAX: usize = 1000;
@@ -32,6 +32,11 @@ pub(super) fn of_principal(
     let ResolvedName { principal, warning, .. } = resolve(view, &request.principal);
     check_principal(&principal).map_err(CallError::Rejected)?;
     let query = Query::new(request.filter.as_ref(), "")?;
+    // An answer without roles would look like good news.
+    let mut ids = request.filter.iter().flat_map(|filter| &filter.ids);
+    if let Some(id) = ids.find(|id| view.state.fleet().get(id).is_none()) {
+        return Err(Status::invalid_argument(format!("no cluster is registered as {id:?}")));
+    }
     let management = view.state.management();
     let user =
         management.users().spellings(&principal).into_iter().max_by_key(|it| it.groups_seen_us);
@@ -124,10 +129,13 @@ fn leftovers(
 
 /// The policies that name the user in a spelling without effect.
 fn spelling_warnings(state: &State, principal: &str) -> Vec<String> {
+    let judge = Judge::new(state);
     let mut warnings = Vec::new();
     for policy in state.management().policies().iter().map(|it| &it.definition) {
         let own = policy.principals.iter().filter(|it| it.eq_ignore_ascii_case(principal));
-        warnings.extend(own.filter_map(|user| spelling_warning(state, &policy.name, user)));
+        warnings.extend(
+            own.filter_map(|user| judge.problem(user, &format!("in policy {}", policy.name))),
+        );
     }
     warnings
 }

@@ -13,6 +13,7 @@ mod plan;
 mod policies;
 mod remaining_access;
 mod review;
+mod role_changes;
 mod rotation;
 mod samples;
 mod tokens;
@@ -82,6 +83,7 @@ create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenRe
     enrollment::create_token;
 revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse:
     enrollment::revoke_token;
+set_policy(SetPolicyRequest) -> PolicyPlan: policies::set;
 remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
 plan(PlanRequest) -> PlanResponse: plan::plan;
 confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
@@ -95,16 +97,6 @@ decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::d
 rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: rotation::rotate_secrets;
 announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
 refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
-
-// A change with warnings.
-|service, request, functions| {
-    let (handler, warnings) = functions;
-    let (_permit, call) = service.admission.admit(&request)?;
-    let (state, _) = service.admission.current_state(&call).await?;
-    let done = Box::pin(handler(service, call, state, request.into_inner())).await?;
-    Ok(service.with_warnings(Response::new(done), warnings))
-}
-set_policy(SetPolicyRequest) -> PolicyPlan: (policies::set, policies::warnings);
 
 // Reads.
 |service, request, reader| { service.read(request, reader).await }

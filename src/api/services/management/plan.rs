@@ -5,7 +5,7 @@ use muster_log::{ConfirmPolicies, ModifyRoleBinding, RemoveReceiver, Resource};
 use muster_pachyderm::auth_v2::ResourceType;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, ServerRoles,
+    EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,
     SetSilenceRequest, StartMaintenanceRequest,
 };
 use muster_replica::Call;
@@ -29,8 +29,9 @@ pub(super) async fn plan(
     let key = service.server.data_key();
     let plan = move |run: &mut DryRun<'_>| {
         let mut failures = Vec::new();
+        let mut role_changes = Vec::new();
         for (step, request) in run.search.scan((0..).zip(steps)) {
-            let Err(status) = rehearse(run, request, key) else { continue };
+            let Err(status) = rehearse(run, request, key, &mut role_changes) else { continue };
             if status.code() == Code::PermissionDenied {
                 return Err(status);
             }
@@ -46,13 +47,18 @@ pub(super) async fn plan(
         }
         let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
-        Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures })
+        Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures, role_changes })
     };
     service.admission.dry_run(&call, &state, plan).await
 }
 
 /// A step with `dry_run` would compute effects of its own, which nobody reads.
-fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Result<(), Status> {
+fn rehearse(
+    run: &mut DryRun<'_>,
+    step: PlanStep,
+    key: Option<&DataKey>,
+    role_changes: &mut Vec<RoleChange>,
+) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::SetSilence(request) => {
@@ -74,9 +80,9 @@ fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Resu
         Step::SetPolicy(request) => run.execute(policies::command(run.before, request)?),
         Step::RemovePolicy(request) => run.execute(policies::removal(request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
-        Step::SetRoles(ServerRoles { principal, roles }) => {
-            let server = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };
-            run.execute(ModifyRoleBinding { resource: Some(server), principal, roles })
+        Step::SetRoles(request) => {
+            role_changes.push(super::role_changes::rehearse(run, request)?);
+            Ok(())
         }
         Step::SetReceiver(request) => {
             let (command, _) = notification::command(request, &run.after, key)?;

@@ -17,8 +17,9 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::coverage::{policy_gaps, spelling_gaps, spelling_warning};
+use crate::coverage::{added_principals, policy_gaps, principal_gaps};
 use crate::dry_run::DryRun;
+use crate::principals::Judge;
 use crate::repetition;
 
 pub(super) async fn set(
@@ -45,7 +46,13 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
     let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
 
-    let stored = state.management().policies().get(&name).map(|policy| &policy.definition);
+    let stored = state.management().policies().get(&name);
+    if !request.force {
+        let judge = Judge::new(state);
+        added_principals(stored, &principals).try_for_each(|principal| judge.check(principal))?;
+    }
+
+    let stored = stored.map(|policy| &policy.definition);
     let if_version = request.if_version;
     versions::check("policy", stored, &if_version).map_err(CallError::Rejected)?;
 
@@ -77,13 +84,6 @@ fn end_time(end: Timestamp) -> Result<u64, Status> {
 
 pub(super) fn removal(request: RemovePolicyRequest) -> RemoveAccessPolicy {
     RemoveAccessPolicy { name: request.name, keep_newer: request.keep_newer }
-}
-
-/// The users of a policy who get no roles, because they log in with another spelling.
-pub(super) fn warnings(state: &State, plan: &PolicyPlan) -> Vec<String> {
-    let Some(policy) = &plan.current else { return Vec::new() };
-    let users = policy.principals.iter();
-    users.filter_map(|user| spelling_warning(state, &policy.name, user)).collect()
 }
 
 pub(super) async fn remove(
@@ -173,6 +173,7 @@ pub(super) fn list(
         return Err(CallError::Rejected(policy_unknown(&request.name)).into());
     }
 
+    let judge = Judge::new(view.state);
     let sample = || (!request.definitions_only).then(ClusterSample::default);
     let status = |policy: &Policy| PolicyStatus {
         policy: Some(policy.message()),
@@ -182,7 +183,7 @@ pub(super) fn list(
         warnings: if request.definitions_only {
             Vec::new()
         } else {
-            [policy_gaps(view.state, policy), spelling_gaps(view.state, policy)].concat()
+            [policy_gaps(view.state, policy), principal_gaps(&judge, policy)].concat()
         },
         clusters: sample(),
         pending: sample(),

@@ -9,6 +9,7 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_state::State;
+use muster_state::auth::principal::ROBOT_PREFIX;
 use muster_state::auth::principal::ROOT;
 use muster_state::auth::tokens::AuthToken;
 use muster_state::auth::user_name::UserName;
@@ -32,15 +33,20 @@ pub(super) fn id_of(digest: &Digest, token: &AuthToken) -> String {
 }
 
 /// Finds the creator also of the tokens from before feature level 12, as long as the audit log has them.
-pub(super) struct Creators<'a> {
-    by_log_index: BTreeMap<u64, &'a str>,
+pub(super) struct Creators {
+    by_log_index: BTreeMap<u64, String>,
 }
 
-impl<'a> Creators<'a> {
-    pub(super) fn new(view: &View<'a>) -> Creators<'a> {
-        let records = view.search.scan(view.state.audit().iter());
+impl Creators {
+    pub(super) fn new(view: &View<'_>) -> Creators {
+        let robots = view.search.scan(view.state.auth().tokens().by_subject_prefix(ROBOT_PREFIX));
+        let without_creator = robots.filter(|(_, token)| token.created_by.is_none());
+        let last_index = without_creator.map(|(_, token)| token.issued_index).max().unwrap_or(0);
+
+        let records =
+            view.search.scan(view.state.audit().iter()).take_while(|it| it.index <= last_index);
         let issues = records.filter(|it| it.rpc.ends_with("RobotToken") && it.refusal.is_empty());
-        Creators { by_log_index: issues.map(|it| (it.index, it.principal.as_str())).collect() }
+        Creators { by_log_index: issues.map(|it| (it.index, it.principal.clone())).collect() }
     }
 
     /// Empty if the creator is not known.
@@ -48,7 +54,7 @@ impl<'a> Creators<'a> {
         match token.created_by.as_deref() {
             Some(creator) => creator,
             None if UserName::is_user(&token.subject) => &token.subject,
-            None => self.by_log_index.get(&token.issued_index).copied().unwrap_or_default(),
+            None => self.by_log_index.get(&token.issued_index).map_or("", String::as_str),
         }
     }
 }

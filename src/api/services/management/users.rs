@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::locks::{lock_message, with_prefix};
 use super::{ManagementService, View, access, directories, review};
+use crate::principals::present_names;
 
 const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
@@ -172,8 +173,12 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
     let groups =
         view.state.accounts().accounts_of(person).into_iter().flat_map(|account| &account.groups);
     let groups: Vec<String> = groups.map(|group| format!("{GROUP_PREFIX}{group}")).collect();
-    let permissions = person
-        .names
+    // The roles of a former address stay stored, but no login gets them any more.
+    let mut names = present_names(view.state, person);
+    if !person.is_known {
+        names.extend(person.names.iter().cloned());
+    }
+    let permissions = names
         .iter()
         .chain(&groups)
         .filter_map(|name| auth.effective_permissions(name, &Resource::Cluster).ok());
@@ -184,8 +189,8 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
         let bindings =
             auth.bindings().iter().filter(|(resource, _)| matches!(resource, Resource::Cluster));
         let entries = bindings.flat_map(|(_, binding)| binding.iter());
-        let own = entries
-            .filter(|(holder, _)| person.names.iter().any(|name| name.as_str() == &***holder));
+        let own =
+            entries.filter(|(holder, _)| names.iter().any(|name| name.as_str() == &***holder));
         roles = own.flat_map(|(_, bound)| bound.iter()).map(|role| role.name).collect();
     }
     let tokens = person.names.iter().flat_map(|name| {

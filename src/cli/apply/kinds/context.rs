@@ -16,6 +16,8 @@ use crate::client::connect::Server;
 pub(in crate::apply) struct Context<'a> {
     pub(in crate::apply) server: &'a Server,
     pub(in crate::apply) prunes: bool,
+    /// Whether names that are evidently mistakes get their roles.
+    pub(super) forces: bool,
     document: &'a Document,
     caller: OnceCell<Caller>,
     login: OnceCell<OidcConfig>,
@@ -32,10 +34,16 @@ pub(super) struct Caller {
 }
 
 impl<'a> Context<'a> {
-    pub(in crate::apply) fn new(server: &'a Server, document: &'a Document, prunes: bool) -> Self {
+    pub(in crate::apply) fn new(
+        server: &'a Server,
+        document: &'a Document,
+        prunes: bool,
+        forces: bool,
+    ) -> Self {
         Context {
             server,
             prunes,
+            forces,
             document,
             caller: OnceCell::new(),
             login: OnceCell::new(),

@@ -123,8 +123,8 @@ impl Kind for Policy {
         let check = SetPolicyRequest {
             policy: Some(policy.clone()),
             dry_run: true,
-            keep_newer: false,
-            if_version: String::new(),
+            force: context.forces,
+            ..SetPolicyRequest::default()
         };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         if plan.current.is_none() && target.stored.is_none() {
@@ -136,8 +136,8 @@ impl Kind for Policy {
         let request = SetPolicyRequest {
             policy: Some(policy),
             dry_run: false,
-            keep_newer: false,
-            if_version: String::new(),
+            force: context.forces,
+            ..SetPolicyRequest::default()
         };
         let mut change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
         if let Some(end) = end

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_pachyderm::auth_v2::{
     GetRoleBindingRequest, ModifyRoleBindingRequest, Permission, Resource, ResourceType,
 };
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{PlanRequest, PlanStep, ServerRoles};
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, ROOT};
 use muster_state::auth::roles;
 use muster_state::limits;
@@ -60,7 +62,8 @@ impl Kind for RoleBinding {
         self.check(target.name)?;
 
         let old = target.stored.cloned().unwrap_or_default();
-        let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
+        let is_grant = !self.0.is_subset(&old.0);
+        let mut change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
             let text =
                 "this change would remove some of your own roles: ask another administrator to \
                  apply it";
@@ -69,6 +72,9 @@ impl Kind for RoleBinding {
         let [old, new] = [&old, self]
             .map(|binding| json!({ "roles": (!binding.0.is_empty()).then_some(binding) }));
         require_permission(context).await?;
+        if is_grant {
+            change.notes = self.judge(context, target.name).await?;
+        }
         Ok(Outcome::Change(change.compare(Some(&old), &new)))
     }
 
@@ -102,6 +108,24 @@ impl RoleBinding {
             return Err(EntryProblem::new("", format!("there is no role {unknown:?}")));
         }
         Ok(())
+    }
+
+    /// Fails if the server takes the principal for a mistake, and returns its remarks otherwise.
+    async fn judge(&self, context: &Context<'_>, principal: &str) -> Result<Vec<String>, Status> {
+        let roles = self.0.iter().cloned().collect();
+        let step = Step::SetRoles(ServerRoles {
+            principal: principal.to_owned(),
+            roles,
+            force: context.forces,
+        });
+        let request =
+            PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..<_>::default() };
+        let mut plan =
+            Box::pin(context.server.call(context.server.management().plan(request))).await?;
+        match plan.failures.pop() {
+            Some(failure) => Err(Status::new(failure.code.into(), failure.message)),
+            None => Ok(plan.effects.unwrap_or_default().warnings),
+        }
     }
 
     /// None if the caller would lose a role.

@@ -8,7 +8,9 @@ use muster_pachyderm::auth_v2::{
     ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
 };
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{PlanRequest, PlanStep, ServerRoles};
+use muster_proto::v1::{PlanRequest, PlanStep, RoleChange, ServerRoles};
+use muster_views::effects::effect_lines;
+use muster_views::roles;
 use serde::Serialize;
 
 use crate::arguments::confirm;
@@ -16,7 +18,7 @@ use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 
 /// Printed in the help and after the role was granted.
 pub(super) const ROBOT_USER: &str = "robotUser can create tokens for every robot, including \
@@ -56,6 +58,9 @@ pub(crate) enum SetRoles {
         roles: String,
         /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
         subject: String,
+        /// Give the roles also to a name that is evidently a mistake.
+        #[arg(long)]
+        force: bool,
     },
     /// Replace the roles on the enterprise server.
     Enterprise {
@@ -63,6 +68,9 @@ pub(crate) enum SetRoles {
         roles: String,
         /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
         subject: String,
+        /// Give the roles also to a name that is evidently a mistake.
+        #[arg(long)]
+        force: bool,
     },
     /// Replace the roles on a project.
     Project {
@@ -189,9 +197,15 @@ fn lines(binding: RoleBinding) -> String {
 }
 
 pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<(), Failure> {
+    let force = matches!(
+        command,
+        SetRoles::Cluster { force: true, .. } | SetRoles::Enterprise { force: true, .. }
+    );
     let (target, roles, principal) = match command {
-        SetRoles::Cluster { roles, subject } => (BindingResource::Cluster, roles, subject),
-        SetRoles::Enterprise { roles, subject } => (BindingResource::Enterprise, roles, subject),
+        SetRoles::Cluster { roles, subject, .. } => (BindingResource::Cluster, roles, subject),
+        SetRoles::Enterprise { roles, subject, .. } => {
+            (BindingResource::Enterprise, roles, subject)
+        }
         SetRoles::Project { project, roles, subject } => {
             (BindingResource::Project { project }, roles, subject)
         }
@@ -201,43 +215,89 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
     };
 
     let server = Server::open(invocation, target.context_kind()).await?;
-    let change = format!("Set the roles of {principal} to {roles}");
     let roles = match roles.as_str() {
         "none" => Vec::new(),
         roles => roles.split(',').map(str::to_owned).collect(),
     };
-    if server.is_muster()
-        && matches!(target, BindingResource::Cluster | BindingResource::Enterprise)
-    {
-        let new_roles = ServerRoles { principal: principal.clone(), roles: roles.clone() };
-        confirm_own_loss(&server, new_roles).await?;
+    let is_at_muster = server.is_muster()
+        && matches!(target, BindingResource::Cluster | BindingResource::Enterprise);
+    let resource = Some(target.resource(&server));
+
+    let mut change = None;
+    if is_at_muster {
+        change = plan(
+            &server,
+            ServerRoles { principal: principal.clone(), roles: roles.clone(), force },
+        )
+        .await?;
+    }
+    if change.is_none() {
+        change = compare(&server, resource.clone(), &principal, &roles).await;
     }
 
-    let resource = Some(target.resource(&server));
     let grants_robot_user = roles.iter().any(|role| role == "robotUser");
-    let request = ModifyRoleBindingRequest { resource, principal, roles };
+    let request = ModifyRoleBindingRequest { resource, principal: principal.clone(), roles };
     let response = server.call(server.auth().modify_role_binding(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
 
-    server.confirm(&change);
+    let Some(change) = change else {
+        server.confirm(&format!("Replaced the roles of {principal}"));
+        return Ok(());
+    };
+    server.confirm(&roles::result(&change));
+    for line in roles::remaining(&change) {
+        output::write_stderr_line(&format!("{line}."));
+    }
     if grants_robot_user {
         output::write_stderr_line(ROBOT_USER);
+    }
+    if roles::has_missed(&change) {
+        let hint = format!("repeat the command for {}", change.meant.join(", and for "));
+        return Err(Failure::new("no role was removed").hint(hint).exit(Exit::Degraded));
     }
     Ok(())
 }
 
-/// The change itself reports all errors, so a failed plan is ignored.
-async fn confirm_own_loss(server: &Server, change: ServerRoles) -> Result<(), Failure> {
-    // A caller who may change roles is an administrator, and loses nothing while that role stays.
-    if change.roles.iter().any(|role| role == "clusterAdmin") {
-        return Ok(());
+/// Lets Muster judge the principal. None if the change itself will fail, with the words of pachctl.
+async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>, Failure> {
+    let request = async |change| {
+        let steps = vec![PlanStep { request: Some(Step::SetRoles(change)) }];
+        let request = PlanRequest { steps, ..PlanRequest::default() };
+        Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default()
+    };
+    let mut plan = request(change.clone()).await;
+    if let Some(failure) = plan.failures.pop() {
+        let is_about_name =
+            request(ServerRoles { force: true, ..change }).await.failures.is_empty();
+        if is_about_name {
+            return Err(Failure::new(failure.message)
+                .hint("correct the name, or add --force")
+                .exit(Exit::Usage));
+        }
+        return Ok(None);
     }
 
-    let steps = vec![PlanStep { request: Some(Step::SetRoles(change)) }];
-    let request = PlanRequest { steps, ..PlanRequest::default() };
-    let plan = Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default();
-    let lines = muster_views::effects::lines(&plan.effects.unwrap_or_default());
-    lines.iter().try_for_each(|line| confirm::ask_or_warn(line))
+    let effects = plan.effects.unwrap_or_default();
+    effect_lines(&effects).iter().try_for_each(|line| confirm::ask_or_warn(line))?;
+    for warning in &effects.warnings {
+        output::write_stderr_line(&format!("note: {warning}"));
+    }
+    Ok(plan.role_changes.pop())
+}
+
+/// For pachd, which makes no plans. None if the caller may not read the roles.
+async fn compare(
+    server: &Server,
+    resource: Option<Resource>,
+    principal: &str,
+    new: &[String],
+) -> Option<RoleChange> {
+    let response =
+        server.call(server.auth().get_role_binding(GetRoleBindingRequest { resource })).await;
+    let entries = response.ok()?.binding.unwrap_or_default().entries.into_iter();
+    let holders =
+        entries.map(|(holder, bound)| (holder, bound.roles.into_keys().collect())).collect();
+    Some(roles::change(&holders, principal, new, &[]))
 }
 
 #[derive(Serialize)]

@@ -166,7 +166,8 @@ impl Lookup<'_> {
         entry: &LdapEntry,
     ) -> Result<AccountStatus, ConnectorError> {
         let users = &self.settings.users;
-        let email = users.address(entry).unwrap_or_else(|| account.email.clone());
+        let email =
+            users.address_keeping(entry, &account.email).unwrap_or_else(|| account.email.clone());
         let Some(search) = self.groups else {
             return Ok(AccountStatus::Present { email, groups: None });
         };

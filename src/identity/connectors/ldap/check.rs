@@ -274,7 +274,7 @@ async fn load_user(
     }
     account::check_usable(&entry, settings.clock.now().0)?;
     let requirements = LoginRequirements { groups: true, ..LoginRequirements::default() };
-    let identity = load_identity(connection, settings, &entry, login, requirements).await?;
+    let identity = load_identity(connection, settings, &entry, login, "", requirements).await?;
     groups::check_count(&identity.groups, restrictions).map(|()| identity)
 }
 

@@ -90,7 +90,7 @@ impl PasswordConnector for LdapConnector {
             };
             connection.bind_for_search(&settings).await?;
             let identity =
-                load_identity(connection, &settings, &person, login, requirements).await?;
+                load_identity(connection, &settings, &person, login, "", requirements).await?;
             Ok(Some(ConnectorIdentity { directory_server: Some(server.name), ..identity }))
         });
         let Some(identity) = checked.await? else { return Ok(None) };
@@ -126,7 +126,8 @@ impl IdentitySource for LdapConnector {
             account::check_same_password(&person, &known)?;
 
             let mut identity_now =
-                load_identity(connection, &settings, &person, login, requirements).await?;
+                load_identity(connection, &settings, &person, login, &known.email, requirements)
+                    .await?;
             identity_now.directory_server = Some(server.name);
             // This server of the directory may lag behind the server that handled the login.
             identity_now.password_changed_us =
@@ -233,6 +234,7 @@ async fn load_identity(
     settings: &LdapSettings,
     person: &LdapEntry,
     login: String,
+    known_address: &str,
     requirements: LoginRequirements,
 ) -> Result<ConnectorIdentity, ConnectorError> {
     let users = &settings.users;
@@ -251,8 +253,10 @@ async fn load_identity(
     let user_id = user_id.to_owned();
     let username = name(&users.name_attribute);
     let preferred_username = name(&users.preferred_name_attribute);
-    let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;
-    shared_addresses::require_own(&mut connection, settings, person).await?;
+    let email = users
+        .address_keeping(person, known_address)
+        .ok_or_else(|| missing(users.address_attribute()))?;
+    shared_addresses::require_own(&mut connection, settings, person, &email).await?;
     let groups = match &settings.groups {
         Some(groups) if requirements.groups => {
             groups::search_groups(&mut connection, groups, person).await?

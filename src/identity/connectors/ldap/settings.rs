@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ldap3::{Scope, ldap_escape, parse_filter};
 use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use muster_base::runtime::clock::Clock;
+use muster_text::case;
 use rustls::ClientConfig;
 
 use super::super::config_object::ConfigObject;
@@ -166,11 +167,20 @@ impl UserSearch {
         }
     }
 
-    /// The e-mail address of a user; none if the entry lacks its attribute.
+    /// The first e-mail address of a user; none if the entry lacks its attribute.
     pub(super) fn address(&self, user: &LdapEntry) -> Option<String> {
-        let value = user.value(self.address_attribute())?;
-        Some(match self.email_suffix.as_str() {
-            "" => value.to_owned(),
+        self.addresses(user).next()
+    }
+
+    /// LDAP promises no order of values, so a user keeps the `known` address while the entry has it.
+    pub(super) fn address_keeping(&self, user: &LdapEntry, known: &str) -> Option<String> {
+        self.addresses(user).find(|it| case::is_same(it, known)).or_else(|| self.address(user))
+    }
+
+    pub(super) fn addresses(&self, user: &LdapEntry) -> impl Iterator<Item = String> {
+        let values = user.values(self.address_attribute()).iter().filter(|value| !value.is_empty());
+        values.map(|value| match self.email_suffix.as_str() {
+            "" => value.clone(),
             suffix => format!("{value}@{suffix}"),
         })
     }

@@ -1,6 +1,6 @@
 //! An address that several entries have. Their users would be one principal, so none of them signs in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ldap3::ldap_escape;
@@ -19,15 +19,17 @@ const ENTRIES_MAX: usize = 20;
 const SHARED: ConnectorError =
     ConnectorError::Denied("another entry of the directory has the same e-mail address");
 
-/// Denies a user whose address is also that of another user.
+/// Denies a user whose address another user has too. The order of a user's addresses promises nothing, so
+/// each of them may be the one with which that user signs in.
 pub(super) async fn require_own(
     connection: &mut LdapConnection,
     settings: &LdapSettings,
     person: &LdapEntry,
+    address: &str,
 ) -> Result<(), ConnectorError> {
     let users = &settings.users;
     let attribute = users.address_attribute();
-    let Some(value) = person.value(attribute) else { return Ok(()) };
+    let value = address.strip_suffix(&format!("@{}", users.email_suffix)).unwrap_or(address);
     if attribute.eq_ignore_ascii_case("DN") {
         return Ok(());
     }
@@ -35,12 +37,11 @@ pub(super) async fn require_own(
     let filter = users.search.filter(&equality_conditions(attribute, &[ldap_escape(value)]));
     let attributes = attributes(settings);
     let found = connection.search_up_to(&users.search, &filter, &attributes, ENTRIES_MAX).await?;
-    let own = address_of_user(settings, person);
+    let own = address.to_lowercase();
     let is_other = |entry: &LdapEntry| {
         // An entry that was just moved has another DN, but the same ID.
         let id = |entry: &LdapEntry| entry.value(&users.id_attribute).map(str::to_owned);
-        id(entry) != id(person)
-            && address_of_user(settings, entry).is_some_and(|it| Some(it) == own)
+        id(entry) != id(person) && addresses_of_user(settings, entry).contains(&own)
     };
     if found.is_none_or(|entries| entries.iter().any(is_other)) { Err(SHARED) } else { Ok(()) }
 }
@@ -52,22 +53,29 @@ pub(super) async fn all(settings: &Arc<LdapSettings>) -> Result<Vec<String>, Con
     let read = ambiguous_names::read(settings, &users.search, &conditions, attributes(settings));
     let (entries, _) = read.await?;
 
-    let mut counts = BTreeMap::<String, usize>::new();
-    for address in entries.iter().filter_map(|entry| address_of_user(settings, entry)) {
+    let all: Vec<Vec<String>> =
+        entries.iter().map(|entry| addresses_of_user(settings, entry)).collect();
+    let mut counts = BTreeMap::<&String, usize>::new();
+    for address in all.iter().flatten() {
         *counts.entry(address).or_default() += 1;
     }
-    Ok(counts.into_iter().filter(|(_, count)| *count > 1).map(|(address, _)| address).collect())
+    let firsts = all.iter().filter_map(|addresses| addresses.first());
+    let shared: BTreeSet<&String> =
+        firsts.filter(|it| counts.get(it).is_some_and(|count| *count > 1)).collect();
+    Ok(shared.into_iter().cloned().collect())
 }
 
-/// None for an entry that cannot sign in, such as a contact or the disabled account of a leaver.
-fn address_of_user(settings: &LdapSettings, entry: &LdapEntry) -> Option<String> {
+/// Empty for an entry that cannot sign in, such as a contact or the disabled account of a leaver.
+fn addresses_of_user(settings: &LdapSettings, entry: &LdapEntry) -> Vec<String> {
     let users = &settings.users;
     let has_login = users.login_attributes.iter().any(|it| {
         // An attribute can be followed by a matching rule.
         entry.value(it.split(':').next().unwrap_or_default()).is_some()
     });
-    account::check_enabled(entry, settings.clock.now().0).ok()?;
-    users.address(entry).filter(|_| has_login).map(|address| address.to_lowercase())
+    if !has_login || account::check_enabled(entry, settings.clock.now().0).is_err() {
+        return Vec::new();
+    }
+    users.addresses(entry).map(|address| address.to_lowercase()).collect()
 }
 
 fn attributes(settings: &LdapSettings) -> Vec<String> {

@@ -412,11 +412,12 @@ impl Monitor<'_> {
         let now = self.entry.time;
         let time_left = |end: LogTime| match (end - now).started_seconds() {
             0 => String::new(),
-            seconds => format!(" for {}", format_seconds(seconds)),
+            seconds => format!(" for {}", self.entry.seconds_text(seconds)),
         };
 
         if let Some(end) = self.evaluator().maintenance_end(cluster, now) {
-            let why = format!("the cluster is in maintenance{}", time_left(end));
+            let silenced = self.entry.words("is silenced", "is in maintenance");
+            let why = format!("the cluster {silenced}{}", time_left(end));
             return closure(incident, Closure::Maintenance, &why);
         }
 
@@ -424,6 +425,7 @@ impl Monitor<'_> {
         let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
         let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
         let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
-        closure(incident, Closure::Muted, &format!("the cluster was muted{duration}{reason}"))
+        let silenced = self.entry.words("is silenced", "was muted");
+        closure(incident, Closure::Muted, &format!("the cluster {silenced}{duration}{reason}"))
     }
 }

@@ -13,10 +13,13 @@ use super::commands::{check_planned, times_text};
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
-use crate::fleet::attribute_changes::{check_texts, describe_maintenance, describe_muted};
+use crate::fleet::attribute_changes::{
+    check_texts, describe_maintenance, describe_muted, describe_unmuted,
+};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::cluster_unknown;
 use crate::fleet::silence::Silence;
+use crate::level::AppliedEntry;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
 use crate::names::NoteRule;
@@ -49,7 +52,7 @@ impl ReplicatedCommand for ChangeSilences {
         let mut texts = Vec::new();
         for change in &self.changes {
             let silence = Silence::load(change.new.as_ref().or(change.old.as_ref())?);
-            let text = describe(change, state.time);
+            let text = describe(change, state.entry());
             if silence.is_immediate() && (silence.ids().len() > 1 || self.changes.len() > 1) {
                 texts.push(format!("{text}; IDs: {}", silence.target_text()));
             } else {
@@ -181,8 +184,10 @@ impl<'a> CheckedChanges<'a> {
             let mut attributes = Attributes { silences, ..stored };
             monitor.evaluator().summarize_silences(cluster, &mut attributes);
             changed.push((id, Arc::new(attributes)));
-            descriptions
-                .push(sanitized(&describe(change, now), limits::ATTRIBUTE_CHANGE_BYTES_MAX));
+            descriptions.push(sanitized(
+                &describe(change, monitor.entry),
+                limits::ATTRIBUTE_CHANGE_BYTES_MAX,
+            ));
         }
 
         monitor.record_silences(&changed, principal);
@@ -234,16 +239,16 @@ fn ends_occurrence(old: &Silence, new: &Silence) -> bool {
 }
 
 /// What a change does, for the audit log and the events of clusters.
-fn describe(change: &SilenceChange, now: LogTime) -> String {
+fn describe(change: &SilenceChange, at: AppliedEntry) -> String {
     match &(change.old.as_ref().map(Silence::load), change.new.as_ref().map(Silence::load)) {
         (Some(old), Some(new)) if ends_occurrence(old, new) => "ends one occurrence".to_owned(),
-        (_, Some(new)) if !new.is_immediate() => times_text(&new.record(), now).unwrap_or_default(),
+        (_, Some(new)) if !new.is_immediate() => times_text(&new.record(), at).unwrap_or_default(),
         (_, Some(new)) if new.is_maintenance => {
-            describe_maintenance(new.end().unwrap_or(LogTime::NEVER), &new.name, &new.reason, now)
+            describe_maintenance(new.end().unwrap_or(LogTime::NEVER), &new.name, &new.reason, at)
         }
-        (_, Some(new)) => describe_muted(new.end().unwrap_or(LogTime::NEVER), &new.reason, now),
+        (_, Some(new)) => describe_muted(new.end().unwrap_or(LogTime::NEVER), &new.reason, at),
         (Some(old), None) if old.recurs() => "deletes the schedule".to_owned(),
-        (Some(old), None) if old.is_muted_attribute() => "unmuted".to_owned(),
+        (Some(old), None) if old.is_muted_attribute() => describe_unmuted(at).to_owned(),
         (Some(old), None) => format!("end of the silence {}", old.shown_name()),
         (None, None) => String::new(),
     }

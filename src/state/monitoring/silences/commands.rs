@@ -11,6 +11,7 @@ use crate::command::ReplicatedCommand;
 use crate::fleet::attribute_changes::check_texts;
 use crate::fleet::cluster_unknown;
 use crate::fleet::silence::Silence;
+use crate::level::AppliedEntry;
 use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
@@ -109,7 +110,8 @@ fn check_listed_clusters(silence: &SilenceRecord, state: &State) -> Result<(), R
 }
 
 /// The times of a silence, for the audit log.
-pub(super) fn times_text(silence: &SilenceRecord, now: LogTime) -> Option<String> {
+pub(super) fn times_text(silence: &SilenceRecord, at: AppliedEntry) -> Option<String> {
+    let now = at.time;
     let (duration, when) = if !silence.schedule.is_empty() {
         let zone = if silence.time_zone.is_empty() { "UTC" } else { &silence.time_zone };
         (silence.duration(), format!(" on the schedule {} in {zone}", silence.schedule))
@@ -119,7 +121,7 @@ pub(super) fn times_text(silence: &SilenceRecord, now: LogTime) -> Option<String
     } else {
         (silence.end() - now, String::new())
     };
-    Some(format!("for {}{when}", format_seconds(duration.started_seconds())))
+    Some(format!("for {}{when}", at.seconds_text(duration.started_seconds())))
 }
 
 /// Starts or schedules a maintenance, or replaces the one with the same name.
@@ -135,7 +137,7 @@ impl ReplicatedCommand for StartMaintenance {
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
-        times_text(self.window.as_ref()?, state.time)
+        times_text(self.window.as_ref()?, state.entry())
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {

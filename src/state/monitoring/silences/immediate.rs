@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
 use crate::events::{Details, Event, non_empty};
 use crate::fleet::Cluster;
+use crate::fleet::attribute_changes::describe_unmuted;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::Silence;
 use crate::level::{AppliedEntry, Feature};
@@ -155,7 +156,8 @@ impl Monitor<'_> {
             return;
         };
         let unmuted = Arc::new(attributes.clone().unmuted());
-        self.set_attributes(id, unmuted, "", "unmuted, as the time is over");
+        let change = format!("{}, as the time is over", describe_unmuted(self.entry));
+        self.set_attributes(id, unmuted, "", &change);
     }
 
     /// Removes the immediate silences of these clusters whose time is over.

@@ -125,7 +125,7 @@ impl Database {
             let key = text(&row, "key")?;
             let message = M::decode(bytes(&row, "proto")?).ok();
             if message.is_none() {
-                data.omit(format!("{key} in {table}"), DAMAGED);
+                data.skip(format!("{key} in {table}"), DAMAGED);
             }
             all.push((key, message));
         }
@@ -254,7 +254,7 @@ async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), Postg
         let redirect_uris = list(bytes(&row, "redirect_uris")?);
         let trusted_peers = list(bytes(&row, "trusted_peers")?);
         let Some((redirect_uris, trusted_peers)) = redirect_uris.zip(trusted_peers) else {
-            data.omit(format!("OIDC client {id}"), DAMAGED);
+            data.skip(format!("OIDC client {id}"), DAMAGED);
             continue;
         };
 
@@ -262,7 +262,7 @@ async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), Postg
         let secret = text(&row, "secret")?;
         let client = OidcClient { id, redirect_uris, trusted_peers, name, secret };
         if row.try_get::<_, bool>("public")? || client.secret.is_empty() {
-            data.omit(
+            data.skip(
                 format!("OIDC client {}", client.id),
                 "it is public: create it again in Muster",
             );
@@ -286,7 +286,7 @@ async fn read_connectors(dex: &Database, data: &mut ServerData) -> Result<(), Po
     for row in dex.query(sql).await? {
         let id = text(&row, "id")?;
         let Ok(config) = str::from_utf8(bytes(&row, "config")?) else {
-            data.omit(format!("connector {id}"), DAMAGED);
+            data.skip(format!("connector {id}"), DAMAGED);
             continue;
         };
         data.connectors.push(IdpConnector {
@@ -300,7 +300,7 @@ async fn read_connectors(dex: &Database, data: &mut ServerData) -> Result<(), Po
     }
     for row in dex.query("SELECT email FROM public.password ORDER BY email").await? {
         let what = format!("password of {}", text(&row, "email")?);
-        data.omit(what, "Muster stores no passwords: use a connector");
+        data.skip(what, "Muster stores no passwords: use a connector");
     }
     Ok(())
 }

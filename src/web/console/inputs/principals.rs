@@ -8,6 +8,7 @@ use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 use muster_state::rpcs;
 
+use crate::console::field::Field;
 use crate::console::request_context::RequestContext;
 
 /// The first page of accounts. A form also works without suggestions, so a failure is ignored.
@@ -35,4 +36,14 @@ pub(in crate::console) async fn known_principals(context: &RequestContext) -> BT
         }
     }
     principals
+}
+
+/// Lets the user insist on a name that the server takes for a mistake.
+pub(in crate::console) fn force_field(context: &RequestContext) -> Field {
+    Field::new("force", "If a name looks like a mistake", context.get("force"))
+        .options(&[("", "Refuse it"), ("yes", "Force the change")])
+}
+
+pub(in crate::console) fn is_forced(context: &RequestContext) -> bool {
+    context.get("force") == "yes"
 }

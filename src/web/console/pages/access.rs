@@ -10,6 +10,7 @@ use muster_pachyderm::auth_v2::{
 use muster_proto::v1::ServerRoles;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_state::rpcs;
+use muster_views::roles::{has_missed, remaining, result};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
@@ -19,7 +20,7 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
-use crate::console::inputs::principals::known_principals;
+use crate::console::inputs::principals::{force_field, is_forced, known_principals};
 use crate::console::plan::Plan;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{count, number};
@@ -130,7 +131,7 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
     let principal = principal_of(context.get("principal").trim());
     let principal = principal.as_str();
     let current = bindings(context).await?.remove(principal).unwrap_or_default();
-    let checked = if current.is_empty() { "fleetViewer".to_owned() } else { current.join(",") };
+    let checked = current.join(",");
     let subject = if principal.is_empty() { "PRINCIPAL" } else { principal };
     let others = current.iter().filter(|role| ROLES.iter().all(|(known, _)| known != role));
     let options: Vec<_> = ROLES.into_iter().chain(others.map(|role| (role.as_str(), ""))).collect();
@@ -150,10 +151,8 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
     } else {
         Ok(Plan::default())
     };
-    let plan = match &check {
-        Ok(effects) if context.is_post() => plan_roles(principal, &current, &roles, effects),
-        Ok(_) | Err(_) => Plan::default(),
-    };
+    let plan = check.as_ref().map(plan_roles).unwrap_or_default();
+    let change = check.as_ref().ok().and_then(|plan| plan.role_change.clone()).unwrap_or_default();
 
     let save = async {
         // The denial of the change itself is audited, and names the right role.
@@ -162,20 +161,27 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
         {
             return Err(status);
         }
-        let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
+        if has_missed(&change) {
+            let text =
+                format!("{principal} has no role; did you mean {}?", change.meant.join(" or "));
+            return Err(Status::invalid_argument(text));
+        }
         let request = ModifyRoleBindingRequest {
             resource: Some(server()),
             principal: principal.to_owned(),
             roles,
         };
         AuthClient::new(context.channel()).modify_role_binding(request).await?;
-        Ok(format!("{principal} now has {now}."))
+        let sentences: Vec<String> =
+            [result(&change)].into_iter().chain(remaining(&change)).collect();
+        Ok(format!("{}.", sentences.join(". ")))
     };
     Form::new(context, "Set roles", command, PATH)
-        .effect("This replaces all roles that the user, group or robot has at Muster. Roles in clusters come from policies.")
+        .effect("This replaces the own roles of the user, group or robot at Muster. Roles of their groups stay, and roles in clusters come from policies.")
         .field(Field::new("principal", "User, group or robot", principal).hint(PRINCIPAL_HINT).suggest(known_principals(context).await).required())
         .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
         .fields([Field::hidden("shown-principal", principal), Field::hidden("shown-roles", &current.join(","))])
+        .further_fields(vec![force_field(context)], is_forced(context))
         .with_plan(plan)
         .run("Set the roles", save)
         .await
@@ -189,17 +195,25 @@ async fn check_roles(
     if principal.ends_with(':') {
         return Err(Status::invalid_argument("there is no name after the colon"));
     }
-    let roles = ServerRoles { principal: principal.to_owned(), roles: roles.to_vec() };
+    let roles = ServerRoles {
+        principal: principal.to_owned(),
+        roles: roles.to_vec(),
+        force: is_forced(context),
+    };
     Box::pin(Plan::request(context, Step::SetRoles(roles))).await
 }
 
-fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -> Plan {
-    let changes = [("gets", new, old), ("loses", old, new)].into_iter();
-    let lines = changes.flat_map(|(verb, roles, others)| {
-        let changed: BTreeSet<_> = roles.iter().filter(|role| !others.contains(role)).collect();
-        changed.into_iter().map(move |role| format!("{principal} {verb} the role {role}"))
-    });
-    Plan::of_lines(lines.chain(effects.lines.clone()).collect())
+fn plan_roles(plan: &Plan) -> Plan {
+    let Some(change) = &plan.role_change else { return Plan::default() };
+    let principal = &change.principal;
+    let mut lines = Vec::new();
+    for (verb, roles) in [("gets", &change.added), ("loses", &change.removed)] {
+        lines.extend(roles.iter().map(|role| format!("{principal} {verb} the role {role}")));
+    }
+    if !lines.is_empty() {
+        lines.extend(remaining(change));
+    }
+    Plan::of_lines([lines, plan.lines.clone()].concat())
 }
 
 pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {

@@ -123,7 +123,7 @@ fn row(record: &AuditRecord) -> Row {
     Row {
         name: Time::exact(record.time).text().to_owned(),
         cells: vec![
-            Cell::Expandable(wording::plain(&text, ""), raw),
+            Cell::Expandable(text, raw),
             Cell::State(badge, wording::name(&record.refusal)),
         ],
     }
@@ -176,7 +176,7 @@ fn period(context: &RequestContext) -> Result<Period, Status> {
     let [since, until] = ["since", "until"].map(|name| context.get(name).trim());
     let now = context.server.now().to_proto().unwrap_or_default();
     let mut period =
-        Period::past(time_input(since)?, time_input(until)?, now, filter_zone(context)?);
+        Period::past_in(time_input(since)?, time_input(until)?, now, filter_zone(context)?);
 
     // The field has no seconds, so it includes its whole minute.
     if let Some(end) = &mut period.end

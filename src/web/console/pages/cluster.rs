@@ -273,7 +273,7 @@ fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> Stri
 fn facts(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let auth =
         cluster.last_heartbeat.map_or("", |_| if cluster.auth_enabled { "On" } else { "Off" });
-    let interval = wording::plain(&cluster.interval_text().unwrap_or_default(), "");
+    let interval = cluster.interval_text().unwrap_or_default();
     let region = cluster.marked_region();
     let facts = [
         ("Region", region.as_str()),

@@ -15,9 +15,9 @@ pub(super) fn condition(context: &RequestContext, cluster: &Cluster) -> Conditio
     describe(cluster, context.server.now().to_proto())
 }
 
-/// With a capital letter, and with durations as the console writes them.
+/// With a capital letter.
 pub(super) fn heading(text: &str) -> String {
-    wording::message(text, "").trim_end_matches('.').to_owned()
+    sentence(text).trim_end_matches('.').to_owned()
 }
 
 /// Such as `Down since 2030-01-31 18:00:00 UTC.`, or nothing.
@@ -51,9 +51,9 @@ pub(super) fn state_card(
         (Some(_), _) => (),
         (None, Some(incident)) => {
             card.headline = format!("Up, but {}", incident.problem);
-            card.detail = wording::message(&incident.message, &incident.subject);
+            card.detail = sentence(&incident.message);
         }
-        (None, None) => card.detail = wording::message(&cluster.reason, ""),
+        (None, None) => card.detail = sentence(&cluster.reason),
     }
     card
 }

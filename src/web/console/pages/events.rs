@@ -2,16 +2,18 @@
 
 use askama::Template;
 use futures::StreamExt as _;
-use muster_proto::v1::{EventsRequest, FleetEvent};
+use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent};
 use muster_state::events::{all_kinds, kind_name};
 use muster_text::csv;
 use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line};
+use muster_views::incident::Severity;
 use tonic::Status;
 
 use super::{Choice, PAGE_SIZE, choices};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
+use crate::console::text::sentence;
 use crate::console::text::{Time, Tone, cluster_url};
 use crate::console::{Outcome, download, wording};
 
@@ -47,7 +49,7 @@ impl Row {
     fn new(context: &RequestContext, event: &FleetEvent) -> Row {
         Row {
             tone: tone(event),
-            message: wording::message(&event.message, &event.subject),
+            message: sentence(&event.message),
             detail: detail(event),
             url: target_url(event),
             time: context.relative(event.time),
@@ -55,17 +57,15 @@ impl Row {
     }
 }
 
+fn meaning(event: &FleetEvent) -> EventMeaning {
+    event.details.as_ref().map(EventDetails::meaning).unwrap_or_default()
+}
+
 fn tone(event: &FleetEvent) -> Tone {
-    let kind = event.r#type.as_str();
-    let good_endings =
-        ["Recovered", "Reconnected", "Reachable", "Resolved", "Succeeded", "FirstHeartbeat"];
-    match (kind, event.severity.as_str()) {
-        ("IncidentResolved", _) if !event.current.is_empty() => Tone::Idle,
-        _ if good_endings.iter().any(|end| kind.ends_with(end)) => Tone::Good,
-        ("IncidentAcknowledged", _) => Tone::Idle,
-        ("ClusterLost", _) | (_, "critical") => Tone::Bad,
-        ("ClusterMissing", _) | (_, "warning") => Tone::Warn,
-        ("ClusterLate", _) => Tone::Late,
+    match (meaning(event), Severity::from(event.severity.as_str())) {
+        (EventMeaning::Success, _) => Tone::Good,
+        (EventMeaning::Problem, Severity::Critical) => Tone::Bad,
+        (EventMeaning::Problem, _) => Tone::Warn,
         _ => Tone::Idle,
     }
 }
@@ -73,7 +73,7 @@ fn tone(event: &FleetEvent) -> Tone {
 fn detail(event: &FleetEvent) -> String {
     let mut parts = Vec::new();
     // The sentence of an acknowledgement names its author.
-    if !event.principal.is_empty() && event.r#type != "IncidentAcknowledged" {
+    if !event.principal.is_empty() && meaning(event) != EventMeaning::Acknowledgement {
         parts.push(format!("By {}", event.principal));
     }
     if !event.suppressed.is_empty() {
@@ -84,11 +84,13 @@ fn detail(event: &FleetEvent) -> String {
 
 /// The page of the event's cluster, or else of its incident.
 fn target_url(event: &FleetEvent) -> Option<String> {
-    let kind = event.r#type.as_str();
-    let has_cluster_page =
-        kind.starts_with("Cluster") && kind != "ClusterDeleted" && event.count == 0;
-    if has_cluster_page {
-        return Some(cluster_url(&event.subject));
+    let is_about_incident =
+        matches!(meaning(event), EventMeaning::Acknowledgement | EventMeaning::Closure);
+    if let Some(details) = &event.details
+        && !details.cluster.is_empty()
+        && !is_about_incident
+    {
+        return Some(cluster_url(&details.cluster));
     }
     (event.incident > 0).then(|| format!("/console/incidents/{}", event.incident))
 }

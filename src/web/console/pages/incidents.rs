@@ -75,7 +75,7 @@ impl IncidentRows {
 impl Row {
     fn new(context: &RequestContext, incident: &Incident, may_acknowledge: bool) -> Row {
         let acknowledged = acknowledgement(incident);
-        let message = wording::message(&incident.message, &incident.subject);
+        let message = sentence(&incident.message);
         let is_waiting = incident.id != 0 && incident.phase == Phase::Open;
         let id = incident.id.to_string();
         let form = url("/console/incidents/acknowledge", &[("id", &id), ("next", context.url())]);
@@ -213,11 +213,8 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let can_silence =
         incident.is_about_cluster() && incident.is_open() && context.may(rpcs::FLEET_SET_SILENCE);
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
-    let mut timeline: Vec<_> = events
-        .map(|event| {
-            (wording::message(&event.message, &event.subject), context.relative(event.time))
-        })
-        .collect();
+    let mut timeline: Vec<_> =
+        events.map(|event| (sentence(&event.message), context.relative(event.time))).collect();
     // A change of the state can repeat the sentence of the previous event.
     timeline.dedup_by(|(later, _), (earlier, _)| later == earlier);
 
@@ -296,7 +293,7 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
     for (position, id) in ids.iter().take(page_size()).enumerate() {
         let incident = Incident::from(present(find(context, id).await?.incident)?);
         if position < DESCRIBED_MAX {
-            form = form.effect(wording::message(&incident.message, &incident.subject));
+            form = form.effect(sentence(&incident.message));
         }
         if let Some(text) = acknowledgement(&incident) {
             earlier.push(format!(

@@ -100,12 +100,11 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
 /// The console cannot move or recover a replica, so these findings come with their command.
 fn remark(text: &str, health: &GroupHealth) -> String {
-    let plain = wording::plain(text, "");
     match health.findings.iter().find(|finding| finding.text == text) {
         Some(finding) if is_single_point_of_failure(finding) || finding.kind == NEWEST_DATA => {
-            format!("{plain}. Command: {}", finding.command)
+            format!("{text}. Command: {}", finding.command)
         }
-        Some(_) | None => plain,
+        Some(_) | None => text.to_owned(),
     }
 }
 

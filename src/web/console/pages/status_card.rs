@@ -178,7 +178,7 @@ impl StatusCard {
 fn group_detail(health: &GroupHealth) -> String {
     let problem = match health.problems.first() {
         Some(problem) if health.responding == health.voters => {
-            format!("Problem: {}.", wording::plain(problem, ""))
+            format!("Problem: {problem}.")
         }
         _ => {
             let risk = health.findings.iter().find(|finding| is_single_point_of_failure(finding));

@@ -1,5 +1,6 @@
 //! Who has which role where: at Muster, and at the clusters according to their agents.
 
+mod expansion;
 mod gaps;
 mod muster;
 pub(super) mod own;
@@ -13,10 +14,12 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_state::auth::user_name::UserName;
+use muster_state::management::access_views::MemberView;
 use muster_state::{State, limits};
 use prost::Message as _;
 use tonic::Status;
 
+use self::expansion::Expansion;
 use self::muster::KnownMembers;
 use self::rows::{ClusterAccess, RoleScope, RowFilter};
 use super::{ManagementService, View, names};
@@ -93,8 +96,10 @@ pub(super) fn list(
     let known = KnownMembers::new(view, &filter);
     let mut bytes = page.encoded_len();
     for scope in scopes.into_iter().filter(|scope| *scope >= start.scope) {
-        let Some(facts) = facts_of(view, scope) else { continue };
-        let access = ClusterAccess::new(view, scope, &facts, &known);
+        let Some(mut facts) = outline_of(view, scope) else { continue };
+        let expansion = Expansion::new(view, scope, &facts, &filter);
+        expansion.add_members(view, scope, &mut facts, &filter);
+        let access = ClusterAccess::expanding(view, scope, &facts, &known, &expansion);
         let skipped = if scope == start.scope { start.skipped } else { 0 };
         if skipped > 0 && access.digest() != start.digest {
             return Err(Status::aborted(
@@ -115,17 +120,23 @@ pub(super) fn list(
     Ok(page)
 }
 
-fn facts_of(view: &View<'_>, scope: RoleScope<'_>) -> Option<AccessFacts> {
+/// The report of a cluster lacks its members.
+fn outline_of(view: &View<'_>, scope: RoleScope<'_>) -> Option<AccessFacts> {
     match scope {
         RoleScope::Muster => Some(muster::facts(view)),
-        RoleScope::Cluster(id) => Some(view.state.management().access_reports().get(id)?.facts()),
+        RoleScope::Cluster(id) => Some(view.state.management().access_reports().get(id)?.outline()),
     }
+}
+
+fn has_member(view: &View<'_>, is_wanted: impl Fn(&MemberView) -> bool) -> bool {
+    let mut reports =
+        view.members().filter_map(|(id, _)| view.state.management().access_reports().get(id));
+    reports.any(|report| !report.members(&is_wanted).is_empty())
 }
 
 /// Whether a cluster reports a login of the user, in whichever case.
 pub(super) fn has_used_cluster(view: &View<'_>, user: &str) -> bool {
-    let mut reports = view.members().filter_map(|(id, _)| facts_of(view, RoleScope::Cluster(id)));
-    reports.any(|facts| facts.members.iter().any(|it| UserName::are_same(&it.principal, user)))
+    has_member(view, |member| UserName::are_same(member.name(), user))
 }
 
 /// Whether a policy, a role binding or a cluster names the principal, in whichever case.
@@ -139,12 +150,16 @@ pub(super) fn is_named(view: &View<'_>, principal: &str) -> bool {
 
     let scopes =
         [RoleScope::Muster].into_iter().chain(view.members().map(|(id, _)| RoleScope::Cluster(id)));
-    scopes.filter_map(|scope| facts_of(view, scope)).any(|facts| {
+    let has_role_or_token = scopes.filter_map(|scope| outline_of(view, scope)).any(|facts| {
         let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
         let members = facts.members.iter().flat_map(|it| it.groups.iter().chain([&it.principal]));
         let robots = facts.robots.iter().map(|it| &it.principal);
         holders.chain(members).chain(robots).any(is_wanted)
-    })
+    });
+    has_role_or_token
+        || has_member(view, |it| {
+            it.group_names().chain([it.name()]).any(|name| UserName::are_same(name, principal))
+        })
 }
 
 pub(super) async fn refresh(

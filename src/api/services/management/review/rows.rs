@@ -15,6 +15,7 @@ use muster_state::auth::roles::ROLES;
 use muster_state::auth::user_name::UserName;
 use muster_state::management::locks::was_locked;
 use muster_state::management::policies::Policy;
+use muster_system::saturating_cast;
 use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::review::{MUSTER, ReviewFinding};
 use prost::Message as _;
@@ -23,6 +24,7 @@ use tonic::Status;
 
 use super::super::View;
 use super::super::names::ResolvedName;
+use super::expansion::Expansion;
 use super::muster::KnownMembers;
 
 const ADMIN: &str = "clusterAdmin";
@@ -34,6 +36,7 @@ pub(super) struct RowFilter {
     /// Empty = all.
     roles: Vec<&'static str>,
     findings_only: bool,
+    collapse_groups: bool,
 }
 
 impl RowFilter {
@@ -58,7 +61,16 @@ impl RowFilter {
             };
             roles.push(role.name);
         }
-        Ok(RowFilter { principals, roles, findings_only: request.findings_only })
+        Ok(RowFilter {
+            principals,
+            roles,
+            findings_only: request.findings_only,
+            collapse_groups: request.collapse_groups,
+        })
+    }
+
+    pub(super) fn collapses_groups(&self) -> bool {
+        self.collapse_groups && self.principals.is_empty()
     }
 
     fn admits(&self, entry: &Entry<'_>) -> bool {
@@ -102,6 +114,14 @@ impl<'a> Bound<'a> {
             ("", repo) => format!("repo {repo}"),
             (project, repo) => format!("repo {project}/{repo}"),
         }
+    }
+
+    fn is_granted_by(&self, policy: &Policy) -> bool {
+        let definition = &policy.definition;
+        self.resource.repo.is_empty()
+            && definition.project == self.resource.project
+            && definition.roles.iter().any(|role| role == self.role)
+            && definition.principals.iter().any(|principal| principal == self.holder)
     }
 
     fn source(&self) -> Source {
@@ -178,10 +198,35 @@ fn has_left(view: &View<'_>, user: &str) -> bool {
         && view.state.people().find_person(user).is_ok_and(|person| person.accounts.is_empty())
 }
 
+fn policies_of<'a>(view: &View<'a>, scope: RoleScope<'_>) -> Vec<&'a Policy> {
+    let RoleScope::Cluster(id) = scope else { return Vec::new() };
+    let cluster = view.state.fleet().get(id);
+    cluster.map(|it| view.state.management().policies().of(id, it)).unwrap_or_default()
+}
+
+/// The groups whose members are administrators of a cluster without a policy.
+pub(super) fn groups_with_findings(
+    view: &View<'_>,
+    scope: RoleScope<'_>,
+    facts: &AccessFacts,
+) -> BTreeSet<String> {
+    let roles = facts.bindings.iter().flat_map(|resource| {
+        resource.entries.iter().flat_map(move |entry| Bound::all(resource, entry))
+    });
+    let of_groups =
+        roles.filter(|bound| bound.role == ADMIN && bound.holder.starts_with(GROUP_PREFIX));
+    let has_finding = |bound: &Bound<'_>| {
+        scope != RoleScope::Muster
+            && !policies_of(view, scope).iter().any(|policy| bound.is_granted_by(policy))
+    };
+    of_groups.filter(has_finding).map(|bound| bound.holder.to_owned()).collect()
+}
+
 pub(super) struct ClusterAccess<'a> {
     view: &'a View<'a>,
     scope: RoleScope<'a>,
     facts: &'a AccessFacts,
+    known: &'a KnownMembers<'a>,
     policies: Vec<&'a Policy>,
     members_by_group: BTreeMap<&'a str, BTreeMap<&'a str, Membership>>,
     robots: BTreeMap<&'a str, &'a ClusterRobot>,
@@ -194,10 +239,21 @@ impl<'a> ClusterAccess<'a> {
         facts: &'a AccessFacts,
         known: &'a KnownMembers<'a>,
     ) -> ClusterAccess<'a> {
+        ClusterAccess::expanding(view, scope, facts, known, &Expansion::All)
+    }
+
+    pub(super) fn expanding(
+        view: &'a View<'a>,
+        scope: RoleScope<'a>,
+        facts: &'a AccessFacts,
+        known: &'a KnownMembers<'a>,
+        expansion: &Expansion,
+    ) -> ClusterAccess<'a> {
         let mut members_by_group: BTreeMap<&str, BTreeMap<&str, Membership>> = BTreeMap::new();
         let uses_built_in_provider = scope.uses_built_in_provider(view);
         if uses_built_in_provider {
-            for entry in facts.bindings.iter().flat_map(|resource| &resource.entries) {
+            let entries = facts.bindings.iter().flat_map(|resource| &resource.entries);
+            for entry in entries.filter(|entry| expansion.includes(&entry.principal)) {
                 let members = known.of(&entry.principal).iter();
                 let members = members.map(|user| (user.principal(), Membership::FromNextLogin));
                 members_by_group.entry(&entry.principal).or_insert_with(|| members.collect());
@@ -207,7 +263,7 @@ impl<'a> ClusterAccess<'a> {
             if uses_built_in_provider && has_left(view, &member.principal) {
                 continue;
             }
-            for group in &member.groups {
+            for group in member.groups.iter().filter(|group| expansion.includes(group)) {
                 members_by_group
                     .entry(group)
                     .or_default()
@@ -215,17 +271,12 @@ impl<'a> ClusterAccess<'a> {
             }
         }
 
-        let policies = match scope {
-            RoleScope::Muster => None,
-            RoleScope::Cluster(id) => {
-                view.state.fleet().get(id).map(|it| view.state.management().policies().of(id, it))
-            }
-        };
         ClusterAccess {
             view,
             scope,
             facts,
-            policies: policies.unwrap_or_default(),
+            known,
+            policies: policies_of(view, scope),
             members_by_group,
             robots: facts.robots.iter().map(|robot| (robot.principal.as_str(), robot)).collect(),
         }
@@ -288,6 +339,7 @@ impl<'a> ClusterAccess<'a> {
         if UserName::is_user(entry.principal) {
             self.add_user(&mut row);
         }
+        row.known_members = saturating_cast::<u64>(self.known.of(entry.principal).len());
         // Only a login makes use of a membership, and it replaces the groups.
         if row.locked_at.is_some() && !row.through.is_empty() {
             return None;
@@ -307,14 +359,8 @@ impl<'a> ClusterAccess<'a> {
             self.add_membership(row, bound.holder);
         }
 
-        let grants = |policy: &&&Policy| {
-            let definition = &policy.definition;
-            bound.resource.repo.is_empty()
-                && definition.project == bound.resource.project
-                && definition.roles.iter().any(|role| role == bound.role)
-                && definition.principals.iter().any(|principal| principal == bound.holder)
-        };
-        let granting: Vec<_> = self.policies.iter().filter(grants).collect();
+        let granting: Vec<_> =
+            self.policies.iter().filter(|policy| bound.is_granted_by(policy)).collect();
         if let Some(policy) = granting.first() {
             row.policy.clone_from(&policy.definition.name);
         }

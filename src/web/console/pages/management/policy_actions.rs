@@ -61,15 +61,6 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
         page.banner(Tone::Info, format!("The roles are removed on {end}."));
     }
 
-    let known = known_principals(context).await;
-    let people =
-        policy.principals.iter().filter(|it| UserName::is_user(it) || it.starts_with(GROUP_PREFIX));
-    let unknown: Vec<&str> = people.filter(|it| !known.contains(*it)).map(String::as_str).collect();
-    if !unknown.is_empty() {
-        let names = unknown.join(", ");
-        page.banner(Tone::Warn, format!("Check the spelling and case of {names}: Muster has found no such active user or group."));
-    }
-
     let fields = entered_fields(context);
     let mut query: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     query.push(("policy", context.get("policy")));

@@ -18,7 +18,7 @@ use crate::console::inputs::clusters::{
     KnownClusters, all_clusters_field, check_scope, entered_choice, is_for_all_clusters,
     shown_choice,
 };
-use crate::console::inputs::principals::known_principals;
+use crate::console::inputs::principals::{force_field, is_forced, known_principals};
 use crate::console::inputs::times::{entered_time, picker_value, shown_zone, zone_field};
 use crate::console::request_context::RequestContext;
 
@@ -138,7 +138,7 @@ fn role_fields(policy: &AccessPolicy) -> [Field; 2] {
     ]
 }
 
-fn rare_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 5] {
+fn rare_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 6] {
     let zone = shown_zone(context);
     let end = policy.end.filter(|_| context.get("duration").is_empty());
     let existing = if policy.take_over { "take-over" } else { "stay" };
@@ -153,6 +153,7 @@ fn rare_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 5] {
             .options(&EXISTING_ROLES),
         Field::new("description", "Description", &policy.description)
             .hint("For other administrators; optional."),
+        force_field(context),
     ]
 }
 
@@ -206,7 +207,17 @@ pub(super) fn entered_fields(context: &RequestContext) -> Vec<(&'static str, Str
         ("principal", String::new()),
         ("roles", policy.roles.join(",")),
     ];
-    let plain = ["name", "version", "project", "by_hand", "duration", "end", "zone", "description"];
+    let plain = [
+        "name",
+        "version",
+        "project",
+        "by_hand",
+        "duration",
+        "end",
+        "zone",
+        "description",
+        "force",
+    ];
     fields.extend(plain.map(|name| (name, context.get(name).to_owned())));
     fields
 }
@@ -225,6 +236,7 @@ pub(super) fn entered_request(context: &RequestContext) -> Result<SetPolicyReque
     Ok(SetPolicyRequest {
         policy: Some(policy),
         if_version: context.get("version").to_owned(),
+        force: is_forced(context),
         ..SetPolicyRequest::default()
     })
 }

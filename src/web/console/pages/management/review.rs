@@ -70,7 +70,8 @@ fn command(context: &RequestContext, request: &ListAccessRequest) -> Command {
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
-    let request = ListAccessRequest { page_size: PAGE_SIZE, ..request(context) };
+    let request =
+        ListAccessRequest { page_size: PAGE_SIZE, collapse_groups: true, ..request(context) };
     let frame = context.frame("Access review", command(context, &request)).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
 
@@ -103,6 +104,10 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     );
     let download = context.url_with("/console/review.csv", &[("from", "")]);
     page.buttons.push(Button { text: "Download CSV", url: download, style: Style::Primary });
+    if first.clusters == 0 && request.filter != Some(ClusterFilter::default()) {
+        page.banner(Tone::Bad, "No cluster matches the filter.".to_owned());
+        return Ok(context.show(&page));
+    }
     for warning in &first.warnings {
         page.banner(Tone::Warn, sentence(warning));
     }
@@ -125,7 +130,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
                 style: Style::Plain,
             },
         );
-        review_by_person::section(&mut page, request).await?
+        review_by_person::section(context, request).await?
     } else {
         Section {
             first_url: (!from.is_empty()).then(|| page_from("")),
@@ -195,6 +200,8 @@ pub(super) fn activity(context: &RequestContext, row: &AccessRow) -> String {
         format!("Locked {}", context.relative(row.locked_at).text())
     } else if row.last_login_at.is_some() {
         format!("Signed in {}", context.relative(row.last_login_at).text())
+    } else if row.known_members > 0 {
+        count(row.known_members, "known member")
     } else if expiry.is_empty() {
         String::new()
     } else {
@@ -231,12 +238,14 @@ fn gaps(first: &ListAccessResponse) -> Section {
 pub(super) async fn section(
     context: &RequestContext,
     principals: Vec<String>,
+    filter: Option<ClusterFilter>,
 ) -> Result<Section, Status> {
     if !context.may(rpcs::MANAGEMENT_LIST_ACCESS) {
         return Ok(Section::needs_role("Roles at Muster and the clusters", "accessViewer"));
     }
     let first_principal = principals.first().cloned().unwrap_or_default();
-    let request = ListAccessRequest { principals, page_size: PAGE_SIZE, ..Default::default() };
+    let request =
+        ListAccessRequest { principals, filter, page_size: PAGE_SIZE, ..Default::default() };
     let found = api(context).list_access(request).await?.into_inner();
 
     let mut section = roles(context, &found.rows);

@@ -1,4 +1,4 @@
-//! The access review with one row for each user, group or robot.
+//! The access review with one row for each user, group or robot. The members of a group have rows only for findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,6 @@ use super::{Page, api, user_access};
 use crate::console::pages::section::{Cell, Row, Section, column, optional, page_size};
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Time, Tone, count_of};
-
-/// Limits the time of a request. Each page has up to 10,000 roles.
-const PAGES_MAX: usize = 30;
 
 #[derive(Default)]
 struct Holder {
@@ -35,13 +32,12 @@ struct Grant {
 }
 
 pub(super) async fn section(
-    page: &mut Page<'_>,
+    context: &RequestContext,
     request: ListAccessRequest,
 ) -> Result<Section, Status> {
-    let context = page.frame.context;
     let mut request = ListAccessRequest { page_size: 0, ..request };
     let mut holders: BTreeMap<String, Holder> = BTreeMap::new();
-    for _ in 0..PAGES_MAX {
+    loop {
         let found = api(context).list_access(request.clone()).await?.into_inner();
         for row in found.rows {
             holders.entry(row.principal.clone()).or_default().add(context, row);
@@ -50,11 +46,6 @@ pub(super) async fn section(
         if request.page_token.is_empty() {
             break;
         }
-    }
-    if !request.page_token.is_empty() {
-        let text = "There are too many roles, so this summary covers only the first clusters. \
-                    Narrow the search, or download the complete CSV file.";
-        page.banner(Tone::Warn, text.to_owned());
     }
 
     let mut holders = Vec::from_iter(holders);

@@ -52,12 +52,12 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
     let ids = if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] };
     let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
-    let request = GetAccessRequest { principal: principal.to_owned(), filter };
+    let request = GetAccessRequest { principal: principal.to_owned(), filter: filter.clone() };
     match api(context).get_access(request).await {
         Ok(access) => {
             describe(&mut page, access.get_ref());
             page.sections
-                .push(review::section(context, vec![access.into_inner().principal]).await?);
+                .push(review::section(context, vec![access.into_inner().principal], filter).await?);
         }
         Err(status) if status.code() == Code::InvalidArgument => {
             page.banner(Tone::Bad, sentence(status.message()));

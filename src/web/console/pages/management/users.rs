@@ -123,7 +123,7 @@ pub(super) async fn person_page<'a>(
         }
         user_access::add_roles(&mut page, &access);
         let principals = user.access.iter().map(|it| it.principal.clone()).collect();
-        page.sections.push(review::section(context, principals).await?);
+        page.sections.push(review::section(context, principals, None).await?);
     }
     page.sections.push(identity::sessions(context, principal.to_owned()).await?);
     page.sections.push(accounts(context, &user.accounts));

@@ -1,0 +1,62 @@
+//! Decides which members of groups get rows. All of them are users × clusters, which only an export needs.
+
+use std::collections::BTreeSet;
+
+use muster_proto::v1::AccessFacts;
+use muster_state::auth::user_name::UserName;
+
+use super::super::View;
+use super::rows::{RoleScope, RowFilter, groups_with_findings};
+
+pub(super) enum Expansion {
+    /// All members that the filter admits.
+    All,
+    /// Only the members of these groups.
+    Groups(BTreeSet<String>),
+}
+
+impl Expansion {
+    pub(super) fn new(
+        view: &View<'_>,
+        scope: RoleScope<'_>,
+        facts: &AccessFacts,
+        filter: &RowFilter,
+    ) -> Expansion {
+        if filter.collapses_groups() {
+            Expansion::Groups(groups_with_findings(view, scope, facts))
+        } else {
+            Expansion::All
+        }
+    }
+
+    pub(super) fn includes(&self, group: &str) -> bool {
+        match self {
+            Expansion::All => true,
+            Expansion::Groups(groups) => groups.contains(group),
+        }
+    }
+
+    /// Completes the outline of a report with the members that can get a row.
+    pub(super) fn add_members(
+        &self,
+        view: &View<'_>,
+        scope: RoleScope<'_>,
+        facts: &mut AccessFacts,
+        filter: &RowFilter,
+    ) {
+        let RoleScope::Cluster(id) = scope else {
+            facts
+                .members
+                .retain(|it| matches!(self, Expansion::All) || !UserName::is_user(&it.principal));
+            return;
+        };
+        let Some(report) = view.state.management().access_reports().get(id) else { return };
+        facts.members = match self {
+            Expansion::All => report.members(|member| filter.admits_principal(member.name())),
+            Expansion::Groups(groups) if groups.is_empty() => Vec::new(),
+            Expansion::Groups(groups) => {
+                report.members(|member| member.group_names().any(|it| groups.contains(it)))
+            }
+        };
+    }
+}
