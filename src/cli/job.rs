@@ -48,7 +48,7 @@ impl Token {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
         let token = self.options.id_token(&server, &self.cluster, &invocation.environment).await?;
-        output::data(&format!("{token}\n"))
+        output::secret(&format!("{token}\n"))
     }
 }
 

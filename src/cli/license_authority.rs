@@ -152,7 +152,7 @@ impl Issue {
         if claims.expiry.seconds <= clock::to_message(SystemClock.now()).seconds {
             output::write_stderr_line("warning: this activation code has expired");
         }
-        output::data(&format!("{code}\n"))
+        output::secret(&format!("{code}\n"))
     }
 }
 

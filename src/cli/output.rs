@@ -2,7 +2,7 @@
 //! standard error.
 
 use std::fmt::{Display, Write as _};
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd as _;
@@ -241,24 +241,31 @@ pub fn report(result: Result<(), Failure>) -> ExitCode {
     }
 }
 
-/// Writes a secret to standard output, and warns if that is a file that other users can read.
+/// Writes a secret to standard output, after [`prepare_for_secret`].
 pub fn secret(text: &str) -> Result<(), Failure> {
-    data(text)?;
-    let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
-    if let Some(mode) = file.ok().as_ref().and_then(mode_if_shared) {
-        write_stderr_line(&format!(
-            "warning: the secret was written to a file that other users can read (mode {mode:o}): \
-             run chmod 600 on it"
-        ));
-    }
-    Ok(())
+    prepare_for_secret()?;
+    data(text)
 }
 
-/// The mode of a regular file if users other than its owner have access to it.
-fn mode_if_shared(file: &File) -> Option<u32> {
-    let found = file.metadata().ok()?;
-    let mode = found.permissions().mode() & 0o777;
-    (found.is_file() && mode & 0o077 != 0).then_some(mode)
+/// If standard output is a file, makes it private. A command calls this before it changes a secret that
+/// cannot be requested again.
+pub(crate) fn prepare_for_secret() -> Result<(), Failure> {
+    let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+    file.and_then(|file| make_private(&file)).map_err(|error| {
+        Failure::new("cannot write a secret to a file that other users can read")
+            .caused_by(&error)
+            .hint("run chmod 600 on the file first, or redirect the output to a file of your own")
+    })
+}
+
+/// Removes the access of group and others to a regular file.
+pub(crate) fn make_private(file: &File) -> io::Result<()> {
+    let found = file.metadata()?;
+    let mode = found.permissions().mode();
+    if found.is_file() && mode & 0o077 != 0 {
+        file.set_permissions(Permissions::from_mode(mode & 0o700))?;
+    }
+    Ok(())
 }
 
 /// Writes data to standard output. A closed pipe is not a failure.
@@ -333,14 +340,15 @@ mod tests {
     }
 
     #[test]
-    fn files_that_other_users_can_read_are_detected() {
+    fn files_become_private_and_pipes_are_accepted() {
         let file = tempfile::tempfile().unwrap();
-        for (mode, warned) in [(0o600, None), (0o644, Some(0o644)), (0o640, Some(0o640))] {
-            file.set_permissions(std::fs::Permissions::from_mode(mode)).unwrap();
-            assert_eq!(mode_if_shared(&file), warned);
+        for mode in [0o600, 0o644, 0o660] {
+            file.set_permissions(Permissions::from_mode(mode)).unwrap();
+            make_private(&file).unwrap();
+            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         }
         let (_reader, pipe) = io::pipe().unwrap();
-        assert_eq!(mode_if_shared(&File::from(std::os::fd::OwnedFd::from(pipe))), None);
+        make_private(&File::from(std::os::fd::OwnedFd::from(pipe))).unwrap();
     }
 
     #[test]

@@ -37,4 +37,5 @@ pub mod webhook_secret;
 pub use email::is_email_address;
 pub use links::{ConsoleSettings, Links};
 pub use sender::{NotificationSender, TestResult, check_receiver_url};
+pub use smtp::SMTP_WITHOUT_TLS;
 pub use webhook_secret::{encrypt_webhook_secret, is_webhook_secret, reencrypt_webhook_secrets};

@@ -198,8 +198,8 @@ impl NotificationSender {
 
         for body in bodies {
             let headers = headers(&target.credentials)?;
-            let response = self.post(target.url.clone(), headers, body.to_string()).await?;
-            check_with_body(target.kind, response).await?;
+            let mut response = self.post(target.url.clone(), headers, body.to_string()).await?;
+            check_response(target.kind, &mut response).await?;
         }
         Ok(())
     }
@@ -241,7 +241,8 @@ impl NotificationSender {
             let value = HeaderValue::from_str(&value).map_err(SendError::unavailable)?;
             headers.insert(HeaderName::from_static(name), value);
         }
-        check_response(target.kind, &self.post(target.url.clone(), headers, event.body).await?)
+        let mut response = self.post(target.url.clone(), headers, event.body).await?;
+        check_response(target.kind, &mut response).await
     }
 
     async fn send_alerts(
@@ -273,7 +274,7 @@ impl NotificationSender {
         url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
 
         let mut response = self.post(url, headers, alerts.to_string()).await?;
-        let sent = check_response(target.kind, &response);
+        let sent = check_response(target.kind, &mut response).await;
         if sent.as_ref().is_err_and(SendError::is_rejection) {
             let reason = read_body(&mut response, REASON_BYTES_MAX).await.unwrap_or_default();
             let reason = String::from_utf8_lossy(&reason);
@@ -367,37 +368,22 @@ fn headers(credentials: &Credentials) -> Result<HeaderMap, SendError> {
     Ok(headers)
 }
 
-fn check_response(kind: ReceiverKind, response: &Response) -> Result<(), SendError> {
-    check_status(kind, response.status(), requested_wait(response))
-}
-
-/// Slack and `PagerDuty` explain a failure in the body, and Teams may report it only there.
-async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(), SendError> {
-    let status = response.status();
-    let wait = requested_wait(&response);
-    if status.is_success() && kind != ReceiverKind::Teams {
-        return Ok(());
+/// Whether the service has accepted the message. A failure's body stays unread, except from Slack and
+/// `PagerDuty`, which explain it there.
+async fn check_response(kind: ReceiverKind, response: &mut Response) -> Result<(), SendError> {
+    let wait = requested_wait(response);
+    if response.status().is_success() {
+        return check_success(kind, response, wait).await;
     }
 
-    let body = match read_body(&mut response, REASON_BYTES_MAX).await {
-        Ok(body) => body,
-        // The unread body may report a failure of Teams, so the message counts as not delivered.
-        Err(error) if status.is_success() && !matches!(error, HttpError::TooLarge) => {
-            return Err(SendError::unavailable(describe(&error)));
-        }
-        Err(_) => Vec::new(),
+    let result = check_status(kind, response.status(), wait);
+    let reason_in = match kind {
+        ReceiverKind::Pagerduty => pagerduty::reason,
+        ReceiverKind::Slack => slack::reason,
+        _ => return result,
     };
-    let body = String::from_utf8_lossy(&body);
-
-    let status =
-        if status.is_success() { teams::failure_status(&body).unwrap_or(status) } else { status };
-    let reason = match kind {
-        ReceiverKind::Pagerduty => pagerduty::reason(&body),
-        ReceiverKind::Slack => slack::reason(&body),
-        _ => None,
-    };
-
-    match (check_status(kind, status, wait), reason) {
+    let body = read_body(response, REASON_BYTES_MAX).await.unwrap_or_default();
+    match (result, reason_in(&String::from_utf8_lossy(&body))) {
         (Err(SendError::Rejected(text)), Some(reason)) => {
             Err(SendError::Rejected(format!("{text}: {reason}")))
         }
@@ -405,6 +391,44 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
             Err(SendError::Refused(format!("{text}: {reason}")))
         }
         (result, _) => result,
+    }
+}
+
+/// A status of success proves little: Slack and Teams may report a failure only in the body, and a
+/// gateway answers with its sign-in page.
+async fn check_success(
+    kind: ReceiverKind,
+    response: &mut Response,
+    wait: Option<Duration>,
+) -> Result<(), SendError> {
+    let content_type = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+    let claims_html = content_type.is_some_and(|it| it.to_ascii_lowercase().contains("html"));
+    if !claims_html && ![ReceiverKind::Slack, ReceiverKind::Teams].contains(&kind) {
+        return Ok(());
+    }
+
+    let web_page = || SendError::unavailable("the answer is a web page: check the URL");
+    let body = match read_body(response, REASON_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(HttpError::TooLarge) if claims_html => return Err(web_page()),
+        // Slack repeats a message that it has accepted, and failures are short.
+        Err(HttpError::TooLarge) => return Ok(()),
+        Err(error) => return Err(SendError::unavailable(describe(&error))),
+    };
+    let body = String::from_utf8_lossy(&body);
+    // The type alone is no proof, because Slack and many web frameworks send a plain `ok` as HTML.
+    if claims_html && body.contains('<') {
+        return Err(web_page());
+    }
+
+    match kind {
+        ReceiverKind::Slack => {
+            slack::failure(&body).map_or(Ok(()), |it| Err(SendError::Rejected(it)))
+        }
+        ReceiverKind::Teams => {
+            teams::failure_status(&body).map_or(Ok(()), |status| check_status(kind, status, wait))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -476,7 +500,7 @@ pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static 
 
     let url = if kind == ReceiverKind::Email {
         let url = Url::parse(url).ok().filter(smtp::is_server_url);
-        url.ok_or("it must be like smtp://host.example:587 or smtps://host.example:465")?
+        url.ok_or("it must be like smtp://host.example:587, smtps://host.example:465 or smtp+insecure://host.example:25")?
     } else {
         let url = Url::parse(url).map_err(|_| "it must be like https://host.example/path")?;
         if !["http", "https"].contains(&url.scheme()) {
@@ -509,6 +533,7 @@ mod tests {
             (Alertmanager, "http://alerts.example:9093/prefix/"),
             (Email, "smtp://mail.example"),
             (Email, "smtps://[::1]:465/"),
+            (Email, "smtp+insecure://relay.example"),
         ] {
             assert_eq!(check_receiver_url(kind, url), Ok(()), "{url}");
         }
@@ -551,6 +576,33 @@ mod tests {
             let result = check_status(kind, StatusCode::GONE, None);
             assert!(matches!(result, Err(SendError::Refused(_))), "{kind:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_success_counts_only_if_the_service_has_accepted_the_message() {
+        use ReceiverKind::{Alertmanager, Pagerduty, Slack, Teams, Watchdog, Webhook};
+        let check = async |kind, content_type: &'static str, body: &str| {
+            let mut response = hyper::Response::new(body.to_owned());
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+            let result = check_response(kind, &mut Response::from(response)).await;
+            result.map_err(|error| error.text().to_owned())
+        };
+
+        let long_page = "<p>hush</p>".repeat(REASON_BYTES_MAX);
+        for kind in [Alertmanager, Pagerduty, Slack, Teams, Watchdog, Webhook] {
+            assert_eq!(check(kind, "text/html", "ok").await, Ok(()), "{kind:?}");
+            for page in ["<!DOCTYPE html><title>hush</title>", long_page.as_str()] {
+                let error = check(kind, "text/html; charset=utf-8", page).await.unwrap_err();
+                assert_eq!(error, "the answer is a web page: check the URL");
+            }
+        }
+
+        let json = "application/json";
+        assert_eq!(check(Slack, json, r#"{"ok": true}"#).await, Ok(()));
+        let known = check(Slack, json, r#"{"ok": false, "error": "channel_not_found"}"#).await;
+        assert_eq!(known.unwrap_err(), "Slack has not accepted the message: channel_not_found");
+        let other = check(Slack, json, r#"{"ok": false, "error": "hush"}"#).await;
+        assert_eq!(other.unwrap_err(), "Slack has not accepted the message");
     }
 
     #[test]

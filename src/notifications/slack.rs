@@ -8,9 +8,11 @@ use super::origin::Origin;
 use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
 
 /// Slack's error codes. Only these responses are quoted, because others could repeat the secret URL.
-const ERRORS: [&str; 13] = [
+const ERRORS: [&str; 17] = [
     "action_prohibited",
     "channel_not_found",
+    "invalid_arguments",
+    "invalid_auth",
     "invalid_blocks",
     "invalid_payload",
     "invalid_token",
@@ -19,6 +21,8 @@ const ERRORS: [&str; 13] = [
     "no_service",
     "no_service_id",
     "no_team",
+    "not_authed",
+    "not_in_channel",
     "posting_to_general_channel_denied",
     "rollup_error",
     "team_disabled",
@@ -31,6 +35,17 @@ pub(super) fn body(message: &Message, origin: &Origin) -> Option<Value> {
 /// The reason of a failure in the body of its response.
 pub(super) fn reason(response: &str) -> Option<&'static str> {
     ERRORS.into_iter().find(|it| *it == response.trim())
+}
+
+/// The failure that Slack's Web API reports in a response with the status 200.
+pub(super) fn failure(response: &str) -> Option<String> {
+    let response: Value = serde_json::from_str(response).ok()?;
+    if response.get("ok")?.as_bool()? {
+        return None;
+    }
+    let reason = response.get("error").and_then(Value::as_str).and_then(reason);
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    Some(format!("Slack has not accepted the message{reason}"))
 }
 
 fn blocks(Text { title, details, lists, links }: &Text) -> Value {

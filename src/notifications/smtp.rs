@@ -39,6 +39,9 @@ const COMMANDS_TIMEOUT: Duration = Duration::from_mins(5);
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(10);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The URL scheme of a relay without TLS, which never gets a password.
+pub const SMTP_WITHOUT_TLS: &str = "smtp+insecure";
+
 /// The recipients that the server must accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipients {
@@ -55,9 +58,9 @@ pub(super) struct SmtpClient {
     dns: OutboundResolver,
 }
 
-/// Whether the URL is `smtp://HOST[:PORT]` or `smtps://HOST[:PORT]`.
+/// Whether the URL is `SCHEME://HOST[:PORT]` with a scheme of SMTP.
 pub(super) fn is_server_url(url: &Url) -> bool {
-    ["smtp", "smtps"].contains(&url.scheme())
+    ["smtp", "smtps", SMTP_WITHOUT_TLS].contains(&url.scheme())
         && ServerName::try_from(host(url)).is_ok()
         && ["", "/"].contains(&url.path())
         && url.query().is_none()
@@ -69,7 +72,11 @@ fn host(url: &Url) -> &str {
 }
 
 fn port(url: &Url) -> u16 {
-    url.port().unwrap_or(if url.scheme() == "smtps" { 465 } else { 587 })
+    url.port().unwrap_or(match url.scheme() {
+        "smtps" => 465,
+        SMTP_WITHOUT_TLS => 25,
+        _ => 587,
+    })
 }
 
 impl SmtpClient {
@@ -118,11 +125,17 @@ impl SmtpClient {
     /// 2. With `smtp`, STARTTLS upgrades the connection. A server on loopback need not offer it.
     /// 3. If the handshake after STARTTLS fails on loopback, a second connection is made without
     ///    TLS, but only if there is no password to protect.
+    /// 4. With `smtp+insecure`, there is no TLS, and so there must be no password.
     async fn connect(
         &self,
         url: &Url,
         credentials: &Credentials,
     ) -> Result<AsyncSmtpConnection, SendError> {
+        let is_without_tls = url.scheme() == SMTP_WITHOUT_TLS;
+        if is_without_tls && !credentials.username.is_empty() {
+            return Err(SendError::unavailable("a password is not sent without TLS"));
+        }
+
         let starts_with_tls = url.scheme() == "smtps";
         let addresses = self.dns.resolve(host(url)).await.map_err(|it| not_connected(&it))?;
         let open = async || {
@@ -132,6 +145,9 @@ impl SmtpClient {
         };
         let tcp = open().await?;
         let name = client_name(&tcp)?;
+        if is_without_tls {
+            return greet(Box::new(tcp), &name).await;
+        }
         let is_loopback = has_loopback_peer(&tcp);
 
         let (tcp, substitute_greeting) = if starts_with_tls {
@@ -141,7 +157,8 @@ impl SmtpClient {
             let (tcp, copy) = duplicate(tcp).map_err(|it| not_connected(&it))?;
             let mut plain = greet(Box::new(copy), &name).await?;
             if !plain.can_starttls() {
-                let error = "the server does not offer STARTTLS: use a port with TLS";
+                let error =
+                    "the server does not offer STARTTLS: use a port with TLS, or smtp+insecure://";
                 return if is_loopback { Ok(plain) } else { Err(SendError::unavailable(error)) };
             }
             plain.command(Starttls).await.map_err(|it| unavailable_at("STARTTLS", &it))?;
@@ -394,6 +411,13 @@ mod tests {
                 to != ["outdated"]
             })
             .await
+    }
+
+    #[tokio::test]
+    async fn a_relay_without_tls_gets_no_password() {
+        assert_eq!(send_with(SMTP_WITHOUT_TLS, "", &["ops"], Recipients::All).await, Ok(()));
+        let error = send_with(SMTP_WITHOUT_TLS, "user", &["ops"], Recipients::All).await;
+        assert_eq!(error, Err(SendError::unavailable("a password is not sent without TLS")));
     }
 
     #[tokio::test]

@@ -209,6 +209,8 @@ pub enum Feature {
     LockConfirmations,
     /// Every deleted cluster is kept, with the digests of its secrets.
     EndedRegistrations,
+    /// A policy or a planned silence stores whether a file has declared it.
+    DeclaredEntries,
     /// Events and audit records call a silence a silence, and have durations without zeros.
     PlainRecords,
     /// Snapshots have the older audit records in compressed blocks, and a new group keeps more of them.
@@ -291,6 +293,7 @@ impl Feature {
             Self::RemainingAccounts
             | Self::TokenCreators
             | Self::LockConfirmations
+            | Self::DeclaredEntries
             | Self::EndedRegistrations
             | Self::PlainRecords
             | Self::AuditBlocks => 12,

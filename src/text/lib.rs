@@ -11,7 +11,6 @@ mod decode;
 pub mod escape;
 pub mod go_duration;
 mod name;
-pub mod no_break_space;
 pub mod parse_error;
 pub mod pem;
 mod read;
@@ -22,7 +21,7 @@ pub mod variable;
 pub mod yaml;
 
 pub use anchor::heading_anchor;
-pub use decode::{BinaryFormat, TextError, decode};
+pub use decode::{TextError, decode};
 pub use name::{file_name, is_content};
 pub use read::{TEXT_BYTES_MAX, read, read_from, read_line};
 pub use rfc3339::{format_time, parse_time};

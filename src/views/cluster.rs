@@ -10,8 +10,6 @@ use muster_proto::v1::{
 use muster_state::fleet::OWN_ID;
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use muster_state::texts::duration_words;
-use muster_system::saturating_cast;
-use muster_text::format_duration;
 use prost_types::Timestamp;
 use serde::Serialize;
 

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -228,18 +227,15 @@ impl DataFolder {
         Ok(folder)
     }
 
-    /// Removes the access of other users to files of earlier releases, and warns if they can access
-    /// the folder. Failures are ignored, as a mounted volume may belong to another user.
+    /// Removes the access of other users to the folder, and to files of earlier releases.
+    /// Failures are ignored, as a mounted volume may belong to another user.
     fn restrict_permissions(&self) {
         let folder = self.path.display();
         if let Err(error) = self.own_files().try_for_each(|file| durable::make_private(&file)) {
             tracing::warn!(%folder, %error, "cannot restrict the permissions of files in the data directory");
         }
-        let mode = fs::metadata(&self.path).map_or(0, |found| found.permissions().mode());
-        if mode & 0o007 != 0 {
-            let mode = format!("{:o}", mode & 0o777);
-            tracing::warn!(%folder, mode, "other users can access the data directory: chmod 700 it");
-        }
+        // If this fails, other users can still read none of the files.
+        drop(durable::make_folder_private(&self.path));
     }
 
     /// The files of the replica, without unrelated files in the folder.

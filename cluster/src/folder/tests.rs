@@ -1,5 +1,7 @@
 //! Tests of the data folder.
 
+use std::os::unix::fs::PermissionsExt as _;
+
 use super::*;
 use crate::bootstrap::TokenDigest;
 
@@ -166,8 +168,6 @@ fn io_errors_contain_a_remedy() {
 #[cfg(unix)]
 #[test]
 fn a_read_only_folder_is_rejected() {
-    use std::os::unix::fs::PermissionsExt;
-
     let root = tempfile::tempdir().unwrap();
     initialize(root.path());
     let set = |mode| fs::set_permissions(root.path(), fs::Permissions::from_mode(mode)).unwrap();
@@ -209,4 +209,9 @@ fn files_are_accessible_only_to_their_owner() {
         assert_eq!(mode(file), 0o600, "{}", file.display());
     }
     assert_eq!(mode(&foreign), 0o644);
+    assert_eq!(mode(root.path()), 0o700);
+
+    fs::set_permissions(root.path(), fs::Permissions::from_mode(0o1777)).unwrap();
+    drop(DataFolder::open(root.path()).unwrap());
+    assert_eq!(mode(root.path()), 0o777, "a folder for all users stays as it is");
 }

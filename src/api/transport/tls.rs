@@ -88,10 +88,8 @@ fn certified_key(
     key: &[u8],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, ApiTlsError> {
-    let chain = pem::decode(cert).map_err(PemError::from).and_then(|text| pem::certificates(&text));
-    let chain = chain.map_err(ApiTlsError::Certificate)?;
-    let key = pem::decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
-    let key = key.map_err(ApiTlsError::Key)?;
+    let chain = pem::certificates(&pem::decode(cert)).map_err(ApiTlsError::Certificate)?;
+    let key = pem::private_key(&pem::decode(key)).map_err(ApiTlsError::Key)?;
     Ok(CertifiedKey::from_der(chain, key, provider)?)
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use muster_text::pem::{self, PemError};
+use muster_text::pem;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -81,8 +81,7 @@ impl TrustedRoots {
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = pem::decode(pem).map_err(PemError::from);
-    text.and_then(|text| pem::certificates(&text)).map_err(|error| error.to_string())
+    pem::certificates(&pem::decode(pem)).map_err(|error| error.to_string())
 }
 
 /// TLS settings of a client.
@@ -119,8 +118,7 @@ impl ClientTlsOptions {
         let Some((certificate, key)) = &self.client_certificate else {
             return Ok(builder.with_no_client_auth());
         };
-        let key = pem::decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
-        let key = key.map_err(|error| error.to_string())?;
+        let key = pem::private_key(&pem::decode(key)).map_err(|error| error.to_string())?;
         let config = builder.with_client_auth_cert(certificates(certificate)?, key);
         config.map_err(|error| error.to_string())
     }

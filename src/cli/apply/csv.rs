@@ -63,17 +63,13 @@ impl Column {
         !matches!(self, Column::Id | Column::Unused | Column::Unknown(_))
     }
 
-    fn read(
-        &self,
-        cell: &str,
-        into: &mut Cluster,
-        warn: &impl Fn(&str),
-    ) -> Result<(), EntryProblem> {
+    fn read(&self, cell: &str, into: &mut Cluster) -> Result<(), EntryProblem> {
         let mut set_label = |key: &str, value: Option<String>| {
             let earlier = into.labels.get_or_insert_default().insert(key.to_owned(), value.clone());
             if earlier.is_some_and(|earlier| earlier != value) {
-                warn(&format!("the label {key:?} has several values, and the last one is used"));
+                return Err(EntryProblem::new("", format!("the label {key:?} has several values")));
             }
+            Ok(())
         };
         let value = (cell != NONE).then(|| cell.to_owned());
 
@@ -98,12 +94,12 @@ impl Column {
                     }
                 });
             }
-            Column::Label(key) => set_label(key, value),
+            Column::Label(key) => set_label(key, value)?,
             Column::Labels => {
                 for pair in label::split(cell).filter(|pair| *pair != NONE) {
                     let (key, value) = label::parse(pair)
                         .map_err(|rule| EntryProblem::new("labels", format!("{pair:?} {rule}")))?;
-                    set_label(&key, Some(value));
+                    set_label(&key, Some(value))?;
                 }
                 into.labels.get_or_insert_default();
             }
@@ -219,21 +215,27 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
             continue;
         };
         let location = SourceLocation::new(source, line);
-        let warn = |text: &str| {
-            output::write_stderr_line(&format!("warning: {}:{line}: {text}", source.name));
-        };
-        match cluster(&columns, &cells, &warn) {
+        match cluster(&columns, &cells) {
             Ok(cluster) => section.add(id, cluster, location, problems),
             Err(problem) => problems.add_at(&location, &Cluster::title(id), &problem),
         }
     }
 }
 
-/// Warns of unknown columns, and fails at the first column that repeats another one.
+/// Warns of unknown columns, and fails at the first column that is misspelled or repeats another one.
 fn check_columns(source: &Source, header_line: u64, columns: &[Column]) -> Result<(), String> {
     for (index, column) in columns.iter().enumerate() {
         let is_repeated = || columns.iter().take(index).any(|earlier| earlier == column);
         if let Column::Unknown(title) = column {
+            let is_meant = |known: &&str| {
+                strsim::damerau_levenshtein(known, &title.to_lowercase()) == 1
+                    && !columns.contains(&Column::parse(known))
+            };
+            if let Some(known) = ["region", "tier", "labels"].into_iter().find(is_meant) {
+                return Err(format!(
+                    "the column {title:?} is unknown: name it {known}, or remove it"
+                ));
+            }
             output::write_stderr_line(&format!(
                 "warning: {}:{header_line}: the column {title:?} is ignored; a label column needs \
                  a title such as label:team",
@@ -246,18 +248,14 @@ fn check_columns(source: &Source, header_line: u64, columns: &[Column]) -> Resul
     Ok(())
 }
 
-fn cluster(
-    columns: &[Column],
-    cells: &[String],
-    warn: &impl Fn(&str),
-) -> Result<Cluster, EntryProblem> {
+fn cluster(columns: &[Column], cells: &[String]) -> Result<Cluster, EntryProblem> {
     if cells.iter().skip(columns.len()).any(|cell| !cell.is_empty()) {
         let text = "the row has more cells than the header: put cells with the delimiter in quotes";
         return Err(EntryProblem::new("", text));
     }
     let mut cluster = Cluster::default();
     for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
-        column.read(cell, &mut cluster, warn)?;
+        column.read(cell, &mut cluster)?;
     }
     Ok(cluster)
 }

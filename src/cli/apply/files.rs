@@ -1,25 +1,21 @@
 //! Finds and reads the files of `--file`.
 
-use std::collections::BTreeSet;
-use std::io::Read;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::{fs, io};
 
-use muster_text::{TextError, file_name};
+use muster_text::file_name;
 
 use super::document::Document;
 use super::problem::{Problems, Source};
 use super::secret::Directory;
 use super::{csv, yaml};
-use crate::output::{self, Exit, Failure};
+use crate::output::{Exit, Failure};
 
 const YAML_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const CSV_EXTENSIONS: [&str; 2] = ["csv", "tsv"];
 const SCHEMA_SUFFIX: &str = ".schema.json";
-
-/// Fits the export of 100,000 clusters with 10 KB of labels each.
-const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Whether the files in the subdirectories of a given directory are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,14 +28,8 @@ pub(super) enum Depth {
 pub(super) fn read(paths: &[PathBuf], depth: Depth) -> Result<Document, Failure> {
     let mut document = Document::default();
     let mut problems = Problems::default();
-    let mut seen = BTreeSet::new();
-    for path in paths {
-        for file in files_at(path, depth)? {
-            let canonical = fs::canonicalize(&file).unwrap_or_else(|_| file.clone());
-            if seen.insert(canonical) {
-                merge_file(&file, &mut document, &mut problems)?;
-            }
-        }
+    for file in distinct_files(paths, depth)?.values() {
+        merge_file(file, &mut document, &mut problems)?;
     }
 
     problems.into_result()?;
@@ -58,9 +48,9 @@ fn merge_file(
     problems: &mut Problems,
 ) -> Result<(), Failure> {
     let (name, text) = if file == Path::new("-") {
-        ("standard input".to_owned(), read_stream(io::stdin()))
+        ("standard input".to_owned(), muster_text::read_from(io::stdin()))
     } else {
-        (file_name(file).into_owned(), read_file(file))
+        (file_name(file).into_owned(), muster_text::read(file))
     };
     let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
     let source = Rc::new(Source { name, directory: Directory::of(file) });
@@ -75,35 +65,29 @@ fn merge_file(
     Ok(())
 }
 
-fn read_file(path: &Path) -> Result<String, TextError> {
-    let file = fs::File::open(path)?;
-    if file.metadata()?.len() > FILE_BYTES_MAX {
-        return Err(TextError::TooLarge { max: FILE_BYTES_MAX });
-    }
-    read_stream(file)
+/// For `--prune` without `--recursive`, which would delete what the files in subdirectories declare.
+pub(super) fn require_no_unread_files(paths: &[PathBuf]) -> Result<(), Failure> {
+    let read = distinct_files(paths, Depth::TopLevel)?;
+    let all = distinct_files(paths, Depth::Recursive)?;
+    let Some((_, unread)) = all.iter().find(|(canonical, _)| !read.contains_key(*canonical)) else {
+        return Ok(());
+    };
+    Err(Failure::new("--prune would delete what the files in subdirectories declare")
+        .cause(format!("{} is not read", file_name(unread)))
+        .hint("add -R, or name the files instead of their directory")
+        .exit(Exit::Usage))
 }
 
-fn read_stream(stream: impl Read) -> Result<String, TextError> {
-    let mut stream = stream.take(FILE_BYTES_MAX + 1);
-    let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes)?;
-    if stream.limit() == 0 {
-        return Err(TextError::TooLarge { max: FILE_BYTES_MAX });
-    }
-    muster_text::decode(&bytes)
-}
-
-/// For `--prune` without `--recursive`, which would delete what these files define.
-pub(super) fn warn_about_subdirectories(paths: &[PathBuf]) {
-    for path in paths.iter().filter(|path| path.is_dir()) {
-        let file_count = |depth| files_in(path, depth).unwrap_or_default().len();
-        if file_count(Depth::TopLevel) < file_count(Depth::Recursive) {
-            output::write_stderr_line(&format!(
-                "warning: the files in the subdirectories of {} are not read: add -R",
-                file_name(path)
-            ));
+/// The files at these paths, by their canonical paths.
+fn distinct_files(paths: &[PathBuf], depth: Depth) -> Result<BTreeMap<PathBuf, PathBuf>, Failure> {
+    let mut files = BTreeMap::new();
+    for path in paths {
+        for file in files_at(path, depth)? {
+            let canonical = fs::canonicalize(&file).unwrap_or_else(|_| file.clone());
+            files.entry(canonical).or_insert(file);
         }
     }
+    Ok(files)
 }
 
 fn files_at(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, Failure> {
@@ -145,10 +129,9 @@ fn files_in(directory: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
             {
                 files.push(path);
             } else if is_recursive && !path.exists() {
-                output::write_stderr_line(&format!(
-                    "warning: the link {} is not read, because its target is missing",
-                    file_name(&path)
-                ));
+                // It may stand for a directory with files.
+                let text = format!("the target of the link {} is missing", file_name(&path));
+                return Err(io::Error::other(text));
             }
         }
     }

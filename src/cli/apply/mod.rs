@@ -41,7 +41,8 @@ use crate::output::{self, Exit, Failure};
 /// Update the server's configuration to match the given files.
 ///
 /// All files are checked before anything changes, and the plan is printed first. After a failure
-/// or an interruption, repeat the command.
+/// or an interruption, repeat the command. An entry for an unknown cluster is skipped, and the exit
+/// code is then 7.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
@@ -73,7 +74,7 @@ struct Input {
     #[arg(short = 'R', long)]
     recursive: bool,
     /// Also delete what the files do not list, in the sections that they have. Clusters, your own
-    /// access and clients that logins need are never deleted.
+    /// access, clients that logins need, and temporary entries from outside the files are never deleted.
     #[arg(long)]
     prune: bool,
     /// Accept new principals that are evidently mistakes, such as a known address in another case.
@@ -88,7 +89,7 @@ impl Input {
         let depth = if self.recursive { Depth::Recursive } else { Depth::TopLevel };
         let document = files::read(&self.file, depth)?;
         if self.prune && !self.recursive {
-            files::warn_about_subdirectories(&self.file);
+            files::require_no_unread_files(&self.file)?;
         }
 
         let server = self.remote.connect_for_plan(invocation).await?;
@@ -108,7 +109,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     let (server, document, mut plan) = command.input.plan(invocation).await?;
     command.input.print(&plan)?;
     if command.dry_run || plan.changes.is_empty() {
-        return Ok(());
+        return require_known_clusters(&plan);
     }
 
     if !command.yes
@@ -121,10 +122,24 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     }
 
     Box::pin(request::send_all(&server, &plan)).await?;
+    require_known_clusters(&plan)?;
     match command.input.remote.output {
         Format::Table => output::data("All changes are applied.\n"),
         Format::Json => Ok(()),
     }
+}
+
+/// An unknown cluster delays no other change, such as a revocation, but a pipeline must notice it.
+fn require_known_clusters(plan: &Plan) -> Result<(), Failure> {
+    let what = match plan.with_unknown_cluster {
+        0 => return Ok(()),
+        1 => "an entry is skipped, because its cluster is not registered".to_owned(),
+        count => format!("{count} entries are skipped, because their clusters are not registered"),
+    };
+    Err(Failure::new(what)
+        .cause("the other entries are not affected")
+        .hint("enroll the cluster and repeat the command, or correct the files")
+        .exit(Exit::Degraded))
 }
 
 fn question(document: &Document, plan: &Plan) -> Option<&'static str> {
@@ -154,7 +169,7 @@ pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(
     let error = |failure: Failure| failure.exit(Exit::Usage);
     let (_, _, plan) = command.input.plan(invocation).await.map_err(error)?;
     command.input.print(&plan).map_err(error)?;
-    if plan.changes.is_empty() {
+    if plan.changes.is_empty() && plan.with_unknown_cluster == 0 {
         Ok(())
     } else {
         Err(Failure::pachctl("the server differs from the files"))

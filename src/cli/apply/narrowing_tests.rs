@@ -30,6 +30,7 @@ impl Configuration {
                 name: name.clone(),
                 take_over: false,
                 end: None,
+                declared: true,
                 selector: pick(&[
                     "none",
                     "",

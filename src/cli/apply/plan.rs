@@ -24,6 +24,10 @@ pub(super) struct Plan {
     /// In the order of their execution.
     pub(super) changes: Vec<Change>,
     pub(super) skipped: Vec<Skipped>,
+    /// How many of the skipped entries name a cluster that does not exist.
+    pub(super) with_unknown_cluster: usize,
+    /// Empty with `--prune`, which deletes or skips these.
+    pub(super) undeclared: Vec<Undeclared>,
     pub(super) unchanged: usize,
     /// These steps precede the changes, see [`narrowing`].
     pub(super) preparation: Vec<Change>,
@@ -36,6 +40,13 @@ pub(super) struct Skipped {
     pub(super) kind: &'static str,
     pub(super) name: String,
     pub(super) reason: String,
+}
+
+/// An entry of the server that no file has.
+#[derive(Debug, Serialize)]
+pub(super) struct Undeclared {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -78,6 +89,8 @@ pub(super) struct FieldChange {
 pub(super) enum Outcome {
     Change(Change),
     Skip(String),
+    /// The entry is skipped for this reason, and the command fails after it has applied the others.
+    UnknownCluster(String),
 }
 
 impl Change {
@@ -180,6 +193,10 @@ impl Plan {
         let name = name.to_owned();
         match outcome {
             Outcome::Skip(reason) => self.skipped.push(Skipped { kind, name, reason }),
+            Outcome::UnknownCluster(reason) => {
+                self.with_unknown_cluster += 1;
+                self.skipped.push(Skipped { kind, name, reason });
+            }
             Outcome::Change(change) if change.fields.is_empty() && action != Action::Delete => {
                 self.unchanged += 1;
             }
@@ -206,8 +223,8 @@ impl Planner<'_> {
 
         K::check_together(entries, &all, &mut self.problems);
         self.plan_entries(entries, &all).await?;
-        if self.context.prunes {
-            self.plan_deletions(entries, &all).await?;
+        if K::IS_OWNED_BY_FILES {
+            self.plan_undeclared(entries, &all).await?;
         }
         Ok(all)
     }
@@ -262,19 +279,22 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Prunes the stored entries that the files do not have.
-    async fn plan_deletions<K: Kind>(
+    /// Prunes the stored entries that the files do not have, or only names them.
+    async fn plan_undeclared<K: Kind>(
         &mut self,
         entries: &BTreeMap<String, (K, SourceLocation)>,
         all: &BTreeMap<String, K::Stored>,
     ) -> Result<(), Failure> {
         let context = &self.context;
         for (name, stored) in all.iter().filter(|(name, _)| !entries.contains_key(*name)) {
+            if !context.prunes {
+                self.plan.undeclared.push(Undeclared { kind: K::NOUN, name: name.clone() });
+                continue;
+            }
+
             let outcome = Box::pin(K::prune(context, name, stored)).await;
             let outcome = outcome.map_err(|status| read_failure::<K>(context.server, &status))?;
-            if let Some(outcome) = outcome {
-                self.plan.add::<K>(name, Action::Delete, outcome);
-            }
+            self.plan.add::<K>(name, Action::Delete, outcome);
         }
         Ok(())
     }

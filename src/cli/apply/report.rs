@@ -4,7 +4,7 @@ use muster_text::escape::escape_line;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::plan::{Action, Change, FieldChange, Plan, Skipped};
+use super::plan::{Action, Change, FieldChange, Plan, Skipped, Undeclared};
 use crate::cluster::effects::{self, EffectJson};
 use crate::output;
 
@@ -22,6 +22,9 @@ pub(super) fn text(plan: &Plan) -> String {
     }
     for Skipped { kind, name, reason } in &plan.skipped {
         lines.push(format!("! {kind} {name} is skipped: {reason}"));
+    }
+    for Undeclared { kind, name } in &plan.undeclared {
+        lines.push(format!("? {kind} {name} is not in the files, and stays without --prune"));
     }
 
     let effect_lines = muster_views::effects::effect_lines(&plan.effects);
@@ -63,6 +66,7 @@ fn shown(value: &Value) -> String {
 pub(super) struct PlanJson<'a> {
     changes: &'a [Change],
     skipped: &'a [Skipped],
+    undeclared: &'a [Undeclared],
     unchanged: usize,
     effects: Vec<EffectJson<'a>>,
 }
@@ -71,6 +75,7 @@ pub(super) fn json(plan: &Plan) -> PlanJson<'_> {
     PlanJson {
         changes: &plan.changes,
         skipped: &plan.skipped,
+        undeclared: &plan.undeclared,
         unchanged: plan.unchanged,
         effects: effects::json(&plan.effects),
     }

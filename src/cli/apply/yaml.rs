@@ -5,13 +5,12 @@ use std::rc::Rc;
 
 use muster_config::is_text_field;
 use muster_text::parse_error;
-use muster_text::yaml::{self, Booleans};
 use serde_json::{Map, Value, json};
 
 use super::document::{Document, SCHEMA_KEY, Section};
 use super::kinds::{Kind, SECTIONS};
 use super::problem::{EntryProblem, Problems, Source, SourceLocation};
-use super::yaml_tree::{Documents, Entry, Node};
+use super::yaml_tree::{self, Entry, Node};
 
 /// All other fields are texts, also if they look like numbers.
 const SWITCHES: [&str; 6] =
@@ -20,35 +19,30 @@ const SWITCHES: [&str; 6] =
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
     // Tabs are valid in JSON, but not in YAML.
     let spaced = text.trim_start().starts_with('{').then(|| text.replace('\t', " "));
-    let mut documents = Documents::new(spaced.as_deref().unwrap_or(text));
     let mut reader = Reader { source, problems };
-    loop {
-        match documents.read() {
-            Ok(Some((line, node))) => reader.document(line, node, into),
-            Ok(None) => return,
-            Err(yaml_error) => return reader.add(yaml_error.line, &yaml_error.text),
+    match yaml_tree::documents(spaced.as_deref().unwrap_or(text)) {
+        Ok(documents) => {
+            for (line, node) in documents {
+                reader.document(line, node, into);
+            }
         }
+        Err(error) => reader.add(error.line, &error.text),
     }
 }
 
 /// `path` has the section, the name of the entry, and the keys that lead to the node.
-fn to_value(node: Node<'_>, path: &mut Vec<String>, location: &mut SourceLocation) -> Value {
+fn to_value(node: Node, path: &mut Vec<String>, location: &mut SourceLocation) -> Value {
     match node {
         Node::Null => Value::Null,
-        Node::Plain(text) if !is_text(path) => {
-            let typed = yaml::read(&text, Booleans::Strict, &|_, _| false).ok();
-            typed
-                .filter(|value| value.is_boolean() || value.is_number())
-                .unwrap_or_else(|| text.into())
-        }
-        Node::Plain(text) | Node::Text(text) => text.into(),
+        Node::Plain { value, .. } if !is_text(path) && !value.is_null() => value,
+        Node::Plain { written: text, .. } | Node::Text(text) => text.into(),
         Node::List(items) => items.into_iter().map(|item| to_value(item, path, location)).collect(),
         Node::Map(entries) => {
             let mut fields = Map::new();
             for Entry { key, line, value } in entries {
-                path.push(key.to_string());
+                path.push(key.clone());
                 location.fields.insert(path.get(2..).unwrap_or_default().join("."), line);
-                fields.insert(key.into_owned(), to_value(value, path, location));
+                fields.insert(key, to_value(value, path, location));
                 path.pop();
             }
             Value::Object(fields)
@@ -74,14 +68,11 @@ impl Reader<'_> {
         self.problems.add(self.source, line, text);
     }
 
-    fn document(&mut self, line: u64, node: Node<'_>, into: &mut Document) {
+    fn document(&mut self, line: u64, node: Node, into: &mut Document) {
         let expected = format!("expected one of the sections {}", SECTIONS.join(", "));
-        if matches!(node, Node::Null) {
-            return;
-        }
         let Node::Map(sections) = node else { return self.add(line, &expected) };
         for section in sections {
-            match section.key.as_ref() {
+            match section.key.as_str() {
                 "clusters" => self.section(section, &mut into.clusters),
                 "policies" => self.section(section, &mut into.policies),
                 "receivers" => self.section(section, &mut into.receivers),
@@ -95,7 +86,7 @@ impl Reader<'_> {
         }
     }
 
-    fn section<K: Kind>(&mut self, given: Entry<'_>, into: &mut Option<Section<K>>) {
+    fn section<K: Kind>(&mut self, given: Entry, into: &mut Option<Section<K>>) {
         let section = into.get_or_insert_default();
         // With `--prune`, a truncated file would delete all entries.
         if matches!(given.value, Node::Null) {
@@ -108,7 +99,7 @@ impl Reader<'_> {
         };
         for Entry { key: name, line, value } in entries {
             let mut location = SourceLocation::new(self.source, line);
-            let mut path = vec![K::SECTION.to_owned(), name.to_string()];
+            let mut path = vec![K::SECTION.to_owned(), name.clone()];
             match entry::<K>(to_value(value, &mut path, &mut location)) {
                 Ok(entry) => section.add(&name, entry, location, self.problems),
                 Err(all) => {
@@ -128,20 +119,16 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<EntryProblem>> {
         return Err(vec![EntryProblem::new("", format!("expected {expected}"))]);
     }
     if let Some(fields) = value.as_object_mut() {
+        let is_empty = |value: &Value| {
+            value.is_null() || value.as_str().is_some_and(|it| it.trim().is_empty())
+        };
         if let Some(field) =
-            K::NARROWING_FIELDS.iter().find(|field| fields.get(**field) == Some(&Value::Null))
+            K::NARROWING_FIELDS.iter().find(|field| fields.get(**field).is_some_and(is_empty))
         {
             return Err(vec![EntryProblem::new(
                 field,
                 "this key has no value: give it one, or remove the line",
             )]);
-        }
-
-        if fields.get("until").and_then(Value::as_str).is_some_and(|it| it.trim().is_empty()) {
-            crate::output::write_stderr_line(
-                "warning: a policy has an empty until, so its roles never expire: set a time, or \
-                 remove the line",
-            );
         }
 
         // `null` leaves a field out, but only one that exists.

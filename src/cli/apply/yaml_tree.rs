@@ -1,36 +1,32 @@
-//! Parses YAML in one pass into a tree that has the line of each key, and scalars as they are written.
-//! No error quotes the text, which may contain a secret.
+//! Turns what the YAML library reads into a tree that has the line of each key, and scalars as they
+//! are written. No error quotes the text, which may contain a secret.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::fmt;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use muster_system::saturating_cast;
-use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span, StrInput};
+use muster_text::parse_error;
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+use serde_saphyr::{Location, NonFiniteFloatPolicy, Spanned};
 
-/// Keeps the recursion far from the end of the stack.
-const DEPTH_MAX: usize = 64;
-/// The memory that anchors and aliases may copy, beyond [`COPIED_PER_BYTE`] for each byte of the file.
-const COPIED_BYTES_MAX: usize = 64 << 20;
-const COPIED_PER_BYTE: usize = 32;
+/// Limits the memory. It fits 100,000 clusters with ten labels each.
+const NODES_MAX: usize = 4_000_000;
 
-#[derive(Clone, Debug)]
-pub(super) enum Node<'a> {
+pub(super) enum Node {
     Null,
-    /// Without quotes, so it may be a number or a boolean.
-    Plain(Cow<'a, str>),
-    Text(Cow<'a, str>),
-    List(Vec<Node<'a>>),
-    /// Ordered by key.
-    Map(Vec<Entry<'a>>),
+    /// A number or a boolean. A text field gets it as it is written, so `007` stays `007`.
+    Plain {
+        value: Value,
+        written: String,
+    },
+    Text(String),
+    List(Vec<Node>),
+    Map(Vec<Entry>),
 }
 
-#[derive(Clone, Debug)]
-pub(super) struct Entry<'a> {
-    pub(super) key: Cow<'a, str>,
+pub(super) struct Entry {
+    pub(super) key: String,
     pub(super) line: u64,
-    pub(super) value: Node<'a>,
+    pub(super) value: Node,
 }
 
 pub(super) struct YamlError {
@@ -38,212 +34,180 @@ pub(super) struct YamlError {
     pub(super) text: String,
 }
 
-pub(super) struct Documents<'a> {
-    text: &'a str,
-    parser: Parser<'a, StrInput<'a>>,
-    /// The position of the last event.
-    span: Span,
-    anchors: BTreeMap<usize, Node<'a>>,
-    /// Bytes that may still be copied.
-    budget: usize,
+/// The documents that are not empty, each with its first line.
+pub(super) fn documents(text: &str) -> Result<Vec<(u64, Node)>, YamlError> {
+    let options = serde_saphyr::options! {
+        strict_booleans: true,
+        reject_unsupported_tags: true,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        with_snippet: false,
+        // The defaults would refuse the file of a large fleet, or one anchor for all its clusters.
+        budget: serde_saphyr::budget! {
+            max_nodes: NODES_MAX,
+            max_events: 2 * NODES_MAX,
+            max_aliases: NODES_MAX,
+            max_merge_keys: NODES_MAX,
+            max_documents: NODES_MAX,
+            enforce_alias_anchor_ratio: false,
+        },
+    };
+    let parsed: Vec<Spanned<Parsed>> =
+        serde_saphyr::from_str_multiple_with_options::<Spanned<Parsed>, _>(text, options).map_err(
+            |error| YamlError {
+                line: error.location().map_or(1, |at| at.line()),
+                text: parse_error::yaml(&error).split(" at line ").take(1).collect(),
+            },
+        )?;
+    parsed.into_iter().map(|it| Ok((it.referenced.line(), node(it, text)?))).collect()
 }
 
-impl<'a> Documents<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
-        Documents {
-            text,
-            parser: Parser::new_from_str(text),
-            span: Span::default(),
-            anchors: BTreeMap::new(),
-            budget: text.len().saturating_mul(COPIED_PER_BYTE).saturating_add(COPIED_BYTES_MAX),
+fn node(parsed: Spanned<Parsed>, text: &str) -> Result<Node, YamlError> {
+    Ok(match parsed.value {
+        Parsed::Null => Node::Null,
+        Parsed::Text(text) => Node::Text(text),
+        Parsed::Plain(value) => {
+            let (written, _) = split_at(text, parsed.defined)?;
+            Node::Plain { value, written: written.to_owned() }
         }
-    }
-
-    /// The next document, with its first line.
-    pub(super) fn read(&mut self) -> Result<Option<(u64, Node<'a>)>, YamlError> {
-        self.anchors.clear();
-        let Some(event) = self.next_node()? else { return Ok(None) };
-        Ok(Some((self.line(), self.node(event, 0)?)))
-    }
-
-    fn line(&self) -> u64 {
-        saturating_cast::<u64>(self.span.start.line())
-    }
-
-    fn yaml_error(&self, text: &str) -> YamlError {
-        YamlError { line: self.line(), text: text.to_owned() }
-    }
-
-    /// The event that starts a node; none at the end of a list, a map or the text.
-    fn next_node(&mut self) -> Result<Option<Event<'a>>, YamlError> {
-        while let Some(parsed) = self.parser.next() {
-            let (event, span) = parsed.map_err(|error| {
-                self.span.start = *error.marker();
-                if matches!(error.kind(), ErrorKind::UnknownAnchor) {
-                    self.yaml_error("a value that starts with an asterisk must be in quotes")
-                } else {
-                    self.yaml_error(&error.info())
-                }
-            })?;
-            self.span = span;
-            if event.is_node() {
-                return Ok(Some(event));
-            } else if matches!(event, Event::SequenceEnd | Event::MappingEnd) {
-                break;
-            }
+        Parsed::List(items) => {
+            Node::List(items.into_iter().map(|item| node(item, text)).collect::<Result<_, _>>()?)
         }
-        Ok(None)
-    }
-
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node<'a>, YamlError> {
-        if depth > DEPTH_MAX {
-            return Err(self.yaml_error("the document is nested too deeply"));
+        Parsed::Map(entries) => {
+            let entries = entries.into_iter().map(|(key, value)| entry(key, value, text));
+            Node::Map(entries.collect::<Result<_, _>>()?)
         }
+    })
+}
 
-        let anchor = event.anchor_id();
-        let tag = self.standard_tag(&event)?;
-        let node = if let Some(alias) = event.alias_id() {
-            self.copy(alias, depth)?
-        } else if let Event::Scalar(text, style, ..) = event {
-            self.scalar(text, style, tag)?
-        } else if matches!(event, Event::MappingStart(..)) {
-            self.map(depth + 1)?
-        } else {
-            let mut items = Vec::new();
-            while let Some(event) = self.next_node()? {
-                items.push(self.node(event, depth + 1)?);
-            }
-            Node::List(items)
-        };
-
-        let Some(anchor) = anchor else { return Ok(node) };
-        self.anchors.insert(anchor, node);
-        self.copy(anchor, depth)
+fn entry(key: Spanned<String>, value: Spanned<Parsed>, text: &str) -> Result<Entry, YamlError> {
+    let line = key.defined.line();
+    let value = node(value, text)?;
+    // YAML reads `b` in `{a: x,b}` as a key with the value `null`.
+    if matches!(value, Node::Null) && !split_at(text, key.defined)?.1.trim_start().starts_with(':')
+    {
+        let text = "a key has no value: write key: value, and put a string that contains a comma in quotes";
+        return Err(YamlError { line, text: text.to_owned() });
     }
+    Ok(Entry { key: key.value, line, value })
+}
 
-    fn scalar(
-        &self,
-        text: Cow<'a, str>,
-        style: ScalarStyle,
-        tag: Option<&str>,
-    ) -> Result<Node<'a>, YamlError> {
-        let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-        Ok(match tag {
-            Some("null") => Node::Null,
-            Some("binary") => {
-                let decoded = decode_binary(&text)
-                    .ok_or_else(|| self.yaml_error("the value is not Base64-encoded text"))?;
-                Node::Text(decoded.into())
-            }
-            Some("str") => Node::Text(text),
-            None if style != ScalarStyle::Plain => Node::Text(text),
-            _ if is_null => Node::Null,
-            _ => Node::Plain(text),
-        })
-    }
+/// The text of the scalar at this location, and all that follows it.
+fn split_at(text: &str, location: Location) -> Result<(&str, &str), YamlError> {
+    let parts = || {
+        let start = usize::try_from(location.span().byte_offset()?).ok()?;
+        let length = usize::try_from(location.span().byte_len()?).ok()?;
+        text.get(start..)?.split_at_checked(length)
+    };
+    parts().ok_or_else(|| YamlError {
+        line: location.line(),
+        text: "put the value in quotes".to_owned(),
+    })
+}
 
-    /// The name of a tag such as `!!str`. Any other tag, or one that does not fit its node, is a mistake.
-    fn standard_tag(&self, event: &Event<'a>) -> Result<Option<&'static str>, YamlError> {
-        let Some(tag) = event.tag() else { return Ok(None) };
-        let known: &[&str] = if event.scalar().is_some() {
-            &["binary", "bool", "float", "int", "merge", "null", "str", "timestamp"]
-        } else {
-            &["map", "seq"]
-        };
-        let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
-        let found = known.iter().copied().find(|known| name.as_deref() == Some(known));
-        found.map(Some).ok_or_else(|| {
-            self.yaml_error("a value that starts with an exclamation mark must be in quotes")
-        })
-    }
+/// Any value, as the library reads it without a type.
+enum Parsed {
+    Null,
+    /// `null` if JSON has no such number, as for `12e4567`.
+    Plain(Value),
+    Text(String),
+    List(Vec<Spanned<Parsed>>),
+    Map(Vec<(Spanned<String>, Spanned<Parsed>)>),
+}
 
-    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node<'a>, YamlError> {
-        let node = self
-            .anchors
-            .get(&anchor)
-            .ok_or_else(|| self.yaml_error("an alias refers to itself"))?;
-        let left = node.bytes(depth).and_then(|bytes| self.budget.checked_sub(bytes));
-        self.budget =
-            left.ok_or_else(|| self.yaml_error("the aliases make the document too large"))?;
-        Ok(node.clone())
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Node<'a>, YamlError> {
-        let mut entries = Vec::new();
-        let mut merged = Vec::new();
-        while let Some(event) = self.next_node()? {
-            let line = self.line();
-            let is_merge = event.scalar() == Some(("<<", ScalarStyle::Plain));
-            let key = self.key(event, depth)?;
-            let value =
-                self.next_node()?.map_or(Ok(Node::Null), |event| self.node(event, depth))?;
-            if is_merge {
-                value
-                    .merge_into(&mut merged)
-                    .ok_or_else(|| self.yaml_error("only maps can be merged"))?;
-            } else {
-                entries.push(Entry { key, line, value });
-            }
-        }
-
-        entries.sort_by(|one, other| one.key.cmp(&other.key));
-        if let Some([_, second]) = entries.array_windows().find(|[one, next]| one.key == next.key) {
-            return Err(YamlError { line: second.line, text: "duplicate key".to_owned() });
-        }
-
-        // The first of equal keys stays.
-        entries.extend(merged);
-        entries.sort_by(|one, other| one.key.cmp(&other.key));
-        entries.dedup_by(|later, first| later.key == first.key);
-        Ok(Node::Map(entries))
-    }
-
-    fn key(&mut self, event: Event<'a>, depth: usize) -> Result<Cow<'a, str>, YamlError> {
-        let key = match self.node(event, depth)? {
-            Node::Plain(key) | Node::Text(key) => key,
-            Node::Null | Node::List(_) | Node::Map(_) => {
-                return Err(self.yaml_error("a key must be a string: put it in quotes"));
-            }
-        };
-
-        // YAML reads `b` in `{a: x,b}` as a key with the value `null`.
-        let rest = self.span.end.byte_offset().and_then(|end| self.text.get(end..));
-        if rest.is_some_and(|rest| !rest.trim_start().starts_with(':')) {
-            return Err(self.yaml_error(
-                "a key has no value: write key: value, and put a string that contains a comma in quotes",
-            ));
-        }
-        Ok(key)
+impl<'de> Deserialize<'de> for Parsed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parsed, D::Error> {
+        deserializer.deserialize_any(AnyValue)
     }
 }
 
-fn decode_binary(text: &str) -> Option<String> {
-    String::from_utf8(STANDARD.decode(text.split_whitespace().collect::<String>()).ok()?).ok()
-}
+struct AnyValue;
 
-impl<'a> Node<'a> {
-    /// The memory of a copy; none if it would be nested too deeply.
-    fn bytes(&self, depth: usize) -> Option<usize> {
-        let content: Option<usize> = match self {
-            _ if depth > DEPTH_MAX => None,
-            Node::Null => Some(0),
-            Node::Plain(text) | Node::Text(text) => Some(text.len()),
-            Node::List(items) => items.iter().map(|item| item.bytes(depth + 1)).sum(),
-            Node::Map(entries) => entries
-                .iter()
-                .map(|entry| Some(entry.key.len() + entry.value.bytes(depth + 1)?))
-                .sum(),
-        };
-        Some(size_of::<Entry<'_>>() + content?)
+impl<'de> Visitor<'de> for AnyValue {
+    type Value = Parsed;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
     }
 
-    fn merge_into(self, merged: &mut Vec<Entry<'a>>) -> Option<()> {
-        match self {
-            Node::Null => (),
-            Node::Plain(_) | Node::Text(_) => return None,
-            Node::List(items) => items.into_iter().try_for_each(|item| item.merge_into(merged))?,
-            Node::Map(entries) => merged.extend(entries),
+    fn visit_unit<E>(self) -> Result<Parsed, E> {
+        Ok(Parsed::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(value.into()))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(value.into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(value.into()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(value.into()))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Parsed, E> {
+        Ok(Parsed::Text(text.to_owned()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Parsed, A::Error> {
+        let items = std::iter::from_fn(|| items.next_element().transpose());
+        items.collect::<Result<_, _>>().map(Parsed::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Parsed, A::Error> {
+        let entries = std::iter::from_fn(|| entries.next_entry().transpose());
+        entries.collect::<Result<_, _>>().map(Parsed::Map)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Write as _;
+
+    use super::*;
+
+    /// All keys and scalars, as text fields get them.
+    fn texts(node: Node) -> Vec<String> {
+        match node {
+            Node::Null => Vec::new(),
+            Node::Plain { written: text, .. } | Node::Text(text) => vec![text],
+            Node::List(items) => items.into_iter().flat_map(texts).collect(),
+            Node::Map(entries) => {
+                let parts = entries.into_iter().map(|it| [vec![it.key], texts(it.value)].concat());
+                parts.flatten().collect()
+            }
         }
-        Some(())
+    }
+
+    fn read(text: &str) -> Vec<String> {
+        let documents = documents(text).map_err(|error| error.text).unwrap();
+        documents.into_iter().flat_map(|(_, node)| texts(node)).collect()
+    }
+
+    #[test]
+    fn scalars_stay_as_they_are_written() {
+        for scalar in
+            "007 1e3 0x1F 1.10 True no -0 +1 1_000 12e4567 .NaN 1234567890123456789012".split(' ')
+        {
+            let text = format!(
+                "# ü\r\n{scalar}: {scalar} # a\r\n---\r\nä: &m {{k: &s {scalar}}}\r\nb: [*s]\r\n\
+                 c: {{<<: *m}}\r\n'd' :\r\n"
+            );
+            let expected = [scalar, scalar, "ä", "k", scalar, "b", scalar, "c", "k", scalar, "d"];
+            assert_eq!(read(&text), expected);
+        }
+    }
+
+    #[test]
+    fn many_entries_can_share_one_anchor() {
+        let mut text = "first: &all {tier: test}\n".to_owned();
+        for number in 0..500 {
+            let _ = writeln!(text, "c{number}: {{<<: *all}}");
+        }
+        assert_eq!(read(&text).len(), 3 * 501);
     }
 }

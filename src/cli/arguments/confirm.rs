@@ -33,10 +33,14 @@ impl ConfirmOptions {
         Ok(())
     }
 
-    /// Warns of something that the arguments may not have meant. Only a person at a terminal is asked,
-    /// because scripts rely on it.
+    /// For an effect that the arguments spell out, so a script needs no flag. Only a person at a terminal is asked.
     pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
         ask_or_warn_unless(self.yes || self.dry_run, effect)
+    }
+
+    /// See [`require_consent_unless`].
+    pub(crate) fn require_consent(&self, doubt: &str) -> Result<(), Failure> {
+        require_consent_unless(self.yes || self.dry_run, doubt)
     }
 
     /// Asks only a person at a terminal, about a plan that is shown already.
@@ -115,6 +119,15 @@ pub(crate) fn ask_or_warn_unless(is_confirmed: bool, effect: &str) -> Result<(),
         return require_yes(effect, "");
     }
     output::write_stderr_line(&format!("warning: {effect}"));
+    Ok(())
+}
+
+/// For arguments that are probably a mistake. A person is asked, and a script needs `--yes`.
+pub(crate) fn require_consent_unless(is_confirmed: bool, doubt: &str) -> Result<(), Failure> {
+    if !is_confirmed {
+        return require_yes(doubt, "--yes");
+    }
+    output::write_stderr_line(&format!("warning: {doubt}"));
     Ok(())
 }
 

@@ -18,6 +18,11 @@ impl Shown {
         self.output == Format::Json
     }
 
+    pub(crate) fn print_secret(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+        output::prepare_for_secret()?;
+        self.print(text, json)
+    }
+
     pub(crate) fn print(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.output {
             Format::Table => output::data(text),

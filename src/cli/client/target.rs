@@ -119,8 +119,7 @@ fn context_roots(context: &Context, address: &Address) -> Result<TrustedCertific
     // The output of `base64` has line breaks.
     let digits: String = context.server_cas.split_whitespace().collect();
     let pem = STANDARD.decode(digits).map_err(|error| invalid(&go_format::base64_error(&error)))?;
-    let pem = pem::decode(&pem).map_err(|error| invalid(&error))?;
-    TrustedCertificates::from_pem(&pem).map_err(|error| invalid(&error))
+    TrustedCertificates::from_pem(&pem::decode(&pem)).map_err(|error| invalid(&error))
 }
 
 fn parse(prefix: &str, text: &str) -> Result<Address, Failure> {

@@ -98,6 +98,11 @@ impl ChangeOptions {
         confirm::ask_or_warn_unless(self.yes || self.dry_run, effect)
     }
 
+    /// See [`confirm::require_consent_unless`].
+    pub(crate) fn require_consent(&self, doubt: &str) -> Result<(), Failure> {
+        confirm::require_consent_unless(self.yes || self.dry_run, doubt)
+    }
+
     /// Changes the clusters that the request selects, after a confirmation if there are several.
     /// The request is made again after the answer, so that its times count from then.
     pub(crate) async fn change(

@@ -138,6 +138,7 @@ impl Close {
             description: "muster cluster close takes this role over, to remove it".to_owned(),
             take_over: true,
             end: end.to_proto(),
+            declared: false,
         }
     }
 

@@ -102,7 +102,7 @@ impl Update {
         if filter.ids.is_empty()
             && let Some(doubt) = self.changes.likely_filter()
         {
-            self.options.ask_or_warn(&doubt)?;
+            self.options.require_consent(&doubt)?;
         }
 
         let Changes { region, tier, label, interval, mute, unmute } = self.changes;

@@ -40,9 +40,10 @@ pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value
     let config = validation::config_text(&connector).unwrap_or_default();
     let has_groups = config.to_lowercase().contains(r#""insecureenablegroups":true"#);
     if needs_groups && connector.r#type == "oidc" && !has_groups {
-        output::write_stderr_line(&format!(
-            "warning: {name} does not set insecureEnableGroups: true, so logins have no groups and --admin-group has no effect"
-        ));
+        return Err(Failure::new(
+            "--admin-group would have no effect, because logins have no groups",
+        )
+        .hint(format!("set insecureEnableGroups: true in {name}")));
     }
 
     Ok(json!({

@@ -31,15 +31,18 @@ fn is_blank(line: &str) -> bool {
     line.is_empty() || line.starts_with(['#', ';'])
 }
 
-/// One for each line that means something else to systemd than to a shell. They never quote a value.
-pub(super) fn warnings(text: &str) -> Vec<String> {
-    let lines = text.lines().map(str::trim).zip(1..).filter(|(line, _)| !is_blank(line));
-    let warning = |(line, number): (&str, usize)| {
-        let (name, value) = line.trim_start_matches("export ").split_once('=')?;
-        let misreading = misreading(name.trim(), value.trim())?;
-        Some(format!("line {number} of the file environment: {misreading}"))
-    };
-    lines.filter_map(warning).collect()
+/// Fails at a line that means something else to systemd than to a shell. The error quotes no value.
+pub(super) fn check(text: &str) -> Result<(), Failure> {
+    variables(text)?;
+    for (line, number) in text.lines().map(str::trim).zip(1..).filter(|(line, _)| !is_blank(line)) {
+        let (name, value) = line.trim_start_matches("export ").split_once('=').unwrap_or_default();
+        if let Some(misreading) = misreading(name.trim(), value.trim()) {
+            return Err(Failure::new(format!(
+                "line {number} of the file environment: {misreading}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn misreading(name: &str, value: &str) -> Option<&'static str> {
@@ -80,7 +83,7 @@ mod tests {
 
     #[test]
     fn lines_that_systemd_misreads_are_named_by_their_number() {
-        for (line, warning) in [
+        for (line, reason) in [
             ("A=eu-central-1  # Frankfurt", "comment"),
             ("A='eu' # Frankfurt", "comment"),
             ("export A=\"$HOME/key\"", "expands"),
@@ -89,9 +92,9 @@ mod tests {
             ("A=\"open", "not closed"),
             ("AWS-REGION=eu", "ignores"),
         ] {
-            let found = warnings(&format!("# keys\r\n\r\n{line}\r\n")).concat();
-            assert!(found.starts_with("line 3 ") && found.contains(warning), "{line}: {found}");
+            let found = check(&format!("# keys\r\n\r\n{line}\r\n")).unwrap_err().summary();
+            assert!(found.starts_with("line 3 ") && found.contains(reason), "{line}: {found}");
         }
-        assert_eq!(warnings("A=a#b\nB='$x \\ # y'\nC=\"a # b\"\nD=\nexport E = 1"), [""; 0]);
+        check("A=a#b\nB='$x \\ # y'\nC=\"a # b\"\nD=\nexport E = 1").unwrap();
     }
 }

@@ -99,10 +99,7 @@ impl Installation {
             &self.packed_certificate(&site),
         )?;
         let variables = files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default();
-        environment::variables(&variables)?;
-        for warning in environment::warnings(&variables) {
-            output::write_stderr_line(&format!("warning: {warning}"));
-        }
+        environment::check(&variables)?;
 
         let previous_issuers = ca_change::packed_issuers(self, &site);
         let mut bundles = Vec::new();

@@ -239,7 +239,7 @@ fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(),
         Get::ActiveEnterpriseContext(args) => print_name(ContextKind::Enterprise, args.shown),
         Get::Context { name, shown: _ } => {
             let context = file.context(&name).ok_or_else(|| missing_context(file, &name))?;
-            output::data(&format!("{}\n", context.to_json()))
+            output::secret(&format!("{}\n", context.to_json()))
         }
         Get::Metrics(args) => args
             .shown

@@ -83,7 +83,9 @@ pub(crate) async fn connect(arguments: &Connect, environment: &Environment) -> R
     let name = if arguments.alias.is_empty() { &arguments.address } else { &arguments.alias };
 
     let mut created = String::new();
-    if file.context(name).is_none() {
+    if let Some(stored) = file.context(name) {
+        require_address(name, &stored, &address)?;
+    } else {
         let context = Context { pachd_address: address.to_string(), ..Context::default() };
         file.set_context(name, &context);
         created = format!("New context '{name}' created, will connect to Pachyderm at {address}\n");
@@ -92,16 +94,20 @@ pub(crate) async fn connect(arguments: &Connect, environment: &Environment) -> R
     file.save()?;
     output::data(&format!("{created}Context '{name}' set as active\n"))?;
 
-    let stored = file.context(name).unwrap_or_default().pachd_address;
-    if stored != address.to_string() {
-        let name = quote(name);
-        output::write_stderr_line(&format!(
-            "warning: the context {name} exists, and keeps its address {stored}; to change that, run: \
-             muster config update context {name} --pachd-address {address}"
-        ));
-    }
     warn_of_other_server(&file, name, environment);
     Ok(())
+}
+
+/// Otherwise the following commands would go to another server than the one that was named.
+fn require_address(name: &str, context: &Context, address: &Address) -> Result<(), Failure> {
+    let stored = &context.pachd_address;
+    if stored.parse::<Address>().is_ok_and(|stored| stored.to_string() == address.to_string()) {
+        return Ok(());
+    }
+    let name = quote(name);
+    Err(Failure::pachctl(format!("the context {name} exists, and has the address {stored:?}"))
+        .next_step(format!("muster config update context {name} --pachd-address {address}"))
+        .next_step("choose another name with --alias"))
 }
 
 /// Says so if commands for Muster will not use the context that the user has just chosen.

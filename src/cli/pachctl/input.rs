@@ -6,16 +6,10 @@ use std::path::Path;
 use muster_text::TextError;
 
 use crate::format::go_format;
-use crate::output;
 
-/// Warns about keys that are ignored. pachctl ignores them silently.
-pub(crate) fn warn_of_ignored(keys: &[String]) {
-    if !keys.is_empty() {
-        output::write_stderr_line(&format!(
-            "warning: ignoring unknown settings: {}",
-            keys.join(", ")
-        ));
-    }
+/// pachctl ignores unknown keys, so a misspelled setting would silently get its default.
+pub(crate) fn refuse_unknown(keys: &[String]) -> Result<(), String> {
+    if keys.is_empty() { Ok(()) } else { Err(format!("unknown settings: {}", keys.join(", "))) }
 }
 
 /// Reads a file. Errors are pachctl's messages.
@@ -31,10 +25,7 @@ pub(crate) fn read(file: &str) -> Result<String, String> {
     text.map_err(|error| {
         let reason = match &error {
             TextError::Io(error) => go_format::open_error(file, error),
-            TextError::TooLarge { .. }
-            | TextError::Binary(_)
-            | TextError::Utf16
-            | TextError::OtherEncoding { .. } => error.to_string(),
+            TextError::TooLarge { .. } | TextError::NotText { .. } => error.to_string(),
         };
         format!("could not read config from {file:?}: {reason}")
     })

@@ -124,9 +124,10 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
     let mut license = server.license();
     match command {
         License::AddCluster(AddCluster { id, address, secret }) => {
+            output::prepare_for_secret()?;
             let request = AddClusterRequest { id, address, secret, ..AddClusterRequest::default() };
             let response = server.call(license.add_cluster(request)).await;
-            output::data(&format!(
+            output::secret(&format!(
                 "Shared secret: {}\n",
                 response.map_err(|status| failure_without_code(&status))?.secret
             ))
@@ -186,7 +187,7 @@ async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
         expires: license.info.and_then(|info| info.expires).map(|time| time.to_string()),
         activation_code: &license.activation_code,
     };
-    shown.print(&format_state(&license), &json)
+    shown.print_secret(&format_state(&license), &json)
 }
 
 async fn confirm_losses(server: &Server, code: &str) -> Result<(), Failure> {

@@ -27,8 +27,9 @@ struct Destination {
     /// Letters, digits, `-`, `_` and `.`.
     name: String,
     /// One URL; for an Alertmanager, those of all replicas, such as `http://alerts.example:9093`. For
-    /// `email`: `smtp://HOST:587` with STARTTLS, or `smtps://HOST:465`. Optional for `pagerduty`. A path
-    /// or query is never shown again. A URL as `list` shows it means the stored one.
+    /// `email`: `smtp://HOST:587` with STARTTLS, `smtps://HOST:465`, or `smtp+insecure://HOST:25` without TLS
+    /// and password. Optional for `pagerduty`. A path or query is never shown again.
+    /// A URL as `list` shows it means the stored one.
     #[arg(value_name = "URL")]
     urls: Vec<String>,
 }
@@ -226,7 +227,7 @@ async fn send(
     let ClusterChoice { ids, labels } = ClusterChoice::of(&selector);
     // After a typing error, nobody would be notified of the cluster that was meant.
     for problem in no_match::unknown_ids(server, &ids).await {
-        options.ask_or_warn(&problem)?;
+        options.require_consent(&problem)?;
     }
     no_match::warn_of_labels(server, &labels).await;
     if !ids.is_empty() && !labels.is_empty() {

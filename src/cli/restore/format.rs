@@ -49,7 +49,12 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
         );
     }
     for (number, step) in (1..).zip(steps) {
-        let lines = wrap(&escape_line(&step.text));
+        // Flags and names must stay whole, so that they can be copied.
+        let options = textwrap::Options::new(LINE_CHARACTERS_MAX)
+            .break_words(false)
+            .word_splitter(textwrap::WordSplitter::NoHyphenation);
+        let escaped = escape_line(&step.text);
+        let lines = textwrap::wrap(&escaped, options);
         let _ = writeln!(text, "\n{number}. {}", lines.join("\n   "));
         for command in step.commands {
             let _ = writeln!(text, "     {}", escape_line(&command));
@@ -77,20 +82,6 @@ fn format_quarantine(status: &RestoreStatus) -> String {
     lines.push(("other heartbeats", status.untold_beats.to_string()));
 
     properties(&lines)
-}
-
-fn wrap(text: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= LINE_CHARACTERS_MAX => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
 }
 
 fn stray_reason(stray: &StrayCluster) -> &'static str {

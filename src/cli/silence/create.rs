@@ -104,7 +104,7 @@ impl Settings {
         if let Some(selector) = &request.selector {
             no_match::warn_of_selector(server, selector).await;
             if is_name_a_cluster {
-                self.options.ask_or_warn(&format!(
+                self.options.require_consent(&format!(
                     "{name:?} is only the name of the silence, which covers all clusters that match {selector:?}"
                 ))?;
             }

@@ -170,9 +170,6 @@ impl Revoke {
                 Failure::new("no session matches").hint("muster user session list shows the IDs")
             );
         }
-        if usize::try_from(response.number).is_ok_and(|ended| ended < named) {
-            output::write_stderr_line("warning: not every ID has matched a session of its own");
-        }
         if !is_for_user {
             output::write_stderr_line(
                 "the tokens of muster login stay valid: --user revokes them, too",
@@ -190,6 +187,11 @@ impl Revoke {
             (Format::Table, 1) => "ended 1 session\n".to_owned(),
             (Format::Table, number) => format!("ended {number} sessions\n"),
         })?;
+        if usize::try_from(response.number).is_ok_and(|ended| ended < named) {
+            return Err(Failure::new("not every ID has matched a session of its own")
+                .hint("muster user session list shows the IDs")
+                .exit(Exit::Degraded));
+        }
         if response.number + response.tokens + response.refresh_tokens == 0 {
             return Err(Failure::new("no session matches")
                 .hint("check the spelling with muster user list")

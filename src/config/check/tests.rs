@@ -357,7 +357,7 @@ fn data_keys_are_independent_of_the_file_encoding() {
     }
     for (form, reason) in [
         ([0xf7; 32].as_slice(), "openssl rand -hex 32"),
-        (&[0; 64], "binary, not text"),
+        (&[0; 64], "is not text"),
         (b"short", "fewer than 32 bytes"),
     ] {
         let error = with(form).unwrap_err();

@@ -285,7 +285,7 @@ pub(super) fn decode_pem(text: &str) -> Option<Vec<u8>> {
     if x509_parser::parse_x509_certificate(&decoded).is_ok_and(|(rest, _)| rest.is_empty()) {
         return Some(muster_text::pem::write("CERTIFICATE", &decoded).into_bytes());
     }
-    muster_text::pem::decode(&decoded).is_ok_and(|text| text.contains(BEGIN)).then_some(decoded)
+    muster_text::pem::decode(&decoded).contains(BEGIN).then_some(decoded)
 }
 
 #[cfg(test)]

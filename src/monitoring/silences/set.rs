@@ -97,6 +97,7 @@ impl Edit {
             end = running.filter_map(Silence::end).fold(now, LogTime::max);
         }
         let empty = Silence {
+            is_declared: false,
             name: self.name.clone(),
             author: sender.name.to_owned(),
             reason: String::new(),

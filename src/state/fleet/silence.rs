@@ -15,6 +15,8 @@ pub struct Silence {
     pub reason: String,
     /// Whether downtime counts as maintenance, which does not lower the availability.
     pub is_maintenance: bool,
+    /// Whether a file of `muster apply` has declared it.
+    pub is_declared: bool,
     pub target: Target,
     pub times: Times,
 }
@@ -166,7 +168,8 @@ impl Silence {
             }
         };
         let is_maintenance = !record.is_without_maintenance;
-        Silence { name, author, reason, is_maintenance, target, times }
+        let is_declared = record.is_declared;
+        Silence { name, author, reason, is_maintenance, is_declared, target, times }
     }
 
     pub fn record(&self) -> SilenceRecord {
@@ -175,6 +178,7 @@ impl Silence {
             author: self.author.clone(),
             reason: self.reason.clone(),
             is_without_maintenance: !self.is_maintenance,
+            is_declared: self.is_declared,
             selector: self.selector().unwrap_or_default().to_owned(),
             clusters: self.ids().to_vec(),
             is_immediate: self.is_immediate(),

@@ -94,17 +94,32 @@ impl Policy {
             name, selector, principals, roles, project, description, take_over, ..
         } = self.definition.clone();
         let end = self.definition.end().and_then(LogTime::to_proto);
-        v1::AccessPolicy { name, selector, principals, roles, project, description, take_over, end }
+        let declared = !self.definition.is_undeclared;
+        v1::AccessPolicy {
+            name,
+            selector,
+            principals,
+            roles,
+            project,
+            description,
+            take_over,
+            end,
+            declared,
+        }
     }
 
     fn has_ended(&self, now: LogTime) -> bool {
         self.definition.end().is_some_and(|end| end <= now)
     }
 
-    /// The policy without its selector and description, which could tell an agent about other
-    /// clusters.
+    /// What the policy grants. Its selector and description could tell an agent about other clusters.
     pub fn for_agents(&self) -> v1::AccessPolicy {
-        v1::AccessPolicy { selector: String::new(), description: String::new(), ..self.message() }
+        v1::AccessPolicy {
+            selector: String::new(),
+            description: String::new(),
+            declared: false,
+            ..self.message()
+        }
     }
 
     pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
@@ -357,6 +372,9 @@ fn checked_policy(
 
     if policy.definition.end().is_some() {
         state.require(Feature::ExpiringAccess)?;
+    }
+    if policy.definition.is_undeclared {
+        state.require(Feature::DeclaredEntries)?;
     }
     Ok(policy)
 }

@@ -10,10 +10,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::KnownUser;
-use muster_text::case;
 use prost::Message as _;
 
-use crate::auth::principal::GROUP_PREFIX;
 use crate::{LogTime, limits};
 
 /// Sorts all spellings of a principal next to each other.

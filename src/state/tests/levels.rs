@@ -392,3 +392,25 @@ fn a_robot_token_has_its_creator_from_level_12() {
         assert_eq!(loaded.digest(), state.digest());
     }
 }
+
+#[test]
+fn the_origin_of_policies_and_silences_is_stored_from_level_12() {
+    for line in [
+        "policy p for=group:g roles=repoReader undeclared=yes as=root",
+        "maintenance m selector=team:hr end=500 declared=yes as=root",
+    ] {
+        let refused = replica_after(11, SECURED).run_line(line);
+        assert!(refused.starts_with("rejected"), "{line}: {refused}");
+
+        let mut replica = replica_after(12, SECURED);
+        let done = replica.run_line(line);
+        assert!(!done.starts_with("rejected"), "{line}: {done}");
+        let loaded = State::from_records(replica.state.records()).unwrap();
+        let policy = loaded.management().policies().get("p");
+        let silence = loaded.monitoring().planned_silences().get("m");
+        assert!(
+            policy.is_some_and(|it| it.definition.is_undeclared)
+                || silence.is_some_and(|it| it.silence.is_declared)
+        );
+    }
+}

@@ -191,7 +191,7 @@ fn open_console(employee: Employee, callback: &str) -> Option<Response> {
 }
 
 fn authorize(request: &Request) -> Option<Response> {
-    let cookies = request.headers.get("cookie").map_or("", String::as_str);
+    let cookies = request.header("cookie").unwrap_or_default();
     let session = cookies.split("; ").find_map(|cookie| {
         Employee::named(cookie.strip_prefix(SESSION_COOKIE)?.strip_prefix('=')?)
     });
@@ -205,7 +205,7 @@ fn authorize(request: &Request) -> Option<Response> {
 }
 
 fn user_info(request: &Request) -> Option<Response> {
-    let token = request.headers.get("authorization")?.strip_prefix("Bearer ")?;
+    let token = request.header("authorization")?.strip_prefix("Bearer ")?;
     let employee = Employee::named(token)?;
     Some(Response::Json(json!({
         "id": employee.name(),

@@ -5,6 +5,7 @@ mod completion;
 mod examples;
 mod flag_synonyms;
 pub mod help;
+mod leading_flags;
 mod man;
 mod runbook;
 mod server_flags;
@@ -13,6 +14,7 @@ mod usage_error;
 mod verb_synonyms;
 
 use std::env;
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,11 +22,9 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use muster_cli::client::connect::Invocation;
 use muster_cli::client::connection::Connection;
 use muster_cli::environment::Environment;
-use muster_cli::output::Exit;
 use muster_cli::output::{self, Failure};
 use muster_config::Flags;
 use muster_text::go_duration;
-use muster_text::no_break_space;
 use tokio::time::Instant;
 
 pub use self::help::COMMAND_GROUPS;
@@ -105,29 +105,22 @@ fn change_leaves(
     })
 }
 
-fn parse() -> Result<(Cli, Connection), clap::Error> {
-    let arguments =
-        bool_flags::normalize(definitions, runbook::without_help(env::args_os().collect()));
-    let matches = definitions().try_get_matches_from(arguments)?;
+fn parse(program: clap::Command, words: Vec<OsString>) -> Result<(Cli, Connection), clap::Error> {
+    let words = bool_flags::normalize(definitions, runbook::without_help(words));
+    let matches = program.try_get_matches_from(words)?;
     Ok((Cli::from_arg_matches(&matches)?, server_flags::read(&matches)?))
 }
 
 pub fn main(serve: Serve) -> ExitCode {
+    let program = definitions();
+    let words = leading_flags::move_behind_command(&program, env::args_os().collect());
     let arguments: Vec<String> =
-        env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    no_break_space::note_in_arguments(&arguments);
+        words.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
 
-    let exit = match parse() {
+    match parse(program, words) {
         Ok((cli, connection)) => output::report(run(cli, connection, serve)),
         Err(error) => usage_error::report(error, definitions(), &arguments),
-    };
-    let is_mistake = [Exit::Failed, Exit::Usage, Exit::InvalidConfig]
-        .iter()
-        .any(|kind| exit == kind.code().into());
-    if is_mistake && let Some(note) = no_break_space::note() {
-        output::write_stderr_line(&note);
     }
-    exit
 }
 
 fn run(cli: Cli, connection: Connection, serve: Serve) -> Result<(), Failure> {

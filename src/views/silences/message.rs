@@ -50,6 +50,7 @@ pub fn to_message(silence: &Silence, now: LogTime) -> MaintenanceWindow {
         duration: silence.schedule().and_then(|it| it.duration.try_into().ok()),
         maintenance: Some(silence.is_maintenance),
         immediate: record.is_immediate,
+        declared: record.is_declared,
         waiting: record.is_waiting,
         next_start: next.and_then(LogTime::to_proto),
         next_start_local: local(next),
@@ -76,6 +77,7 @@ pub fn to_record(message: &MaintenanceWindow) -> SilenceRecord {
         duration_us: duration.unwrap_or_default().to_micros(),
         is_without_maintenance: !is_maintenance(message),
         is_immediate: message.immediate,
+        is_declared: message.declared,
         is_waiting: message.waiting,
     }
 }

@@ -6,7 +6,6 @@ use askama::Template;
 use futures::future::LocalBoxFuture;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_state::rpcs;
-use muster_text::no_break_space::NO_BREAK_SPACES;
 use tonic::Status;
 
 use super::command::Command;
@@ -201,7 +200,8 @@ impl<'a> Form<'a> {
         let context = self.frame.context;
         self.error = error;
 
-        let has_no_break_space = |field: &&Field| context.get(field.name).contains(NO_BREAK_SPACES);
+        let has_no_break_space =
+            |field: &&Field| context.get(field.name).contains(['\u{a0}', '\u{202f}']);
         if status == StatusCode::BAD_REQUEST
             && let Some(field) =
                 self.fields.iter().chain(&self.further_fields).find(has_no_break_space)

@@ -39,7 +39,8 @@ async fn idp_output_matches_pachctl() {
     let mut transcript = Transcript::new(&cli, &replicas);
     transcript
         .run("idp get-config")
-        .run_with("idp set-config", "issuer: http://pachd:1658/\nidTokenExpiry: 24h\nother: 1\n")
+        .run_with("idp set-config", "issuer: http://pachd:1658/\nother: 1\n")
+        .run_with("idp set-config", "issuer: http://pachd:1658/\nidTokenExpiry: 24h\n")
         .run("idp get-config")
         .run_with("idp set-config --config -", "{\"issuer\": \"http://pachd:1658/\"}")
         .run_with("idp set-config", "{issuer: 'http://pachd:1658/', id_token_expiry: 1y}")

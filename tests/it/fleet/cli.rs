@@ -97,6 +97,15 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     .await;
     assert_eq!(cli.ok(&["cluster", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
     assert_eq!(cli.ok(&["cluster", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
+    assert_eq!(
+        cli.ok(&["-o", "name", "cluster", "list", "--cluster-version", "v2.10"]),
+        "pach-2\n"
+    );
+    for filter in ["--cluster-version=<2.12", "--cluster-version=2.x", "--region=eu*", "--tier=!a"]
+    {
+        let refused = cli.run(&["cluster", "list", filter]);
+        assert!(refused.code == 2 && refused.err.contains("invalid"), "{filter}: {refused:?}");
+    }
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));
     wait_printed(&regional, "type", "ClusterLost");
     assert!(!fs::read_to_string(&regional).unwrap().contains("pach-2"));

@@ -6,6 +6,7 @@ use expect_test::{expect, expect_file};
 use muster_state::limits;
 use serde_json::{Value, json};
 
+use super::administrator::Administrator;
 use crate::support::auth::{create_robot_token, root_cli, start_setup_with_auth, use_token};
 use crate::support::authority::code;
 use crate::support::cli::{Cli, CommandOutput};
@@ -274,7 +275,8 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
 
     let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance: {}\n\
                    role_bindings: {}\nconnectors: {}\nclients: {}";
-    run(cli, "diff -f -", nothing, 0);
+    let undeclared = run(cli, "diff -f -", nothing, 0).out;
+    assert!(undeclared.contains("? policy readers is not in the files"), "{undeclared}");
     assert!(run(cli, "apply --prune -f -", nothing, 2).err.contains("confirmation required"));
     expect![[r#"
         ~ cluster a
@@ -310,6 +312,82 @@ fn the_clients_of_clusters_are_protected(cli: &Cli, pachd: &TestPachd) {
     let edited = run(cli, "export clients", "", 0).out.replace("stored", "{file: config/token}");
     let plan = run(cli, "diff -f -", &edited, 1).out;
     assert!(plan.contains("# logins to the cluster lab fail until it has this secret"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pruning_spares_only_temporary_entries_from_outside_the_files() {
+    let admin = Administrator::start().await;
+    let grant = "selector: '', principals: ['group:g'], roles: [debugger]";
+    admin.write(
+        "all.yaml",
+        &format!(
+            "policies: {{vendor: {{{grant}, until: 2098-01-01}}}}\n\
+             maintenance: {{move: {{selector: '', end: 2098-01-01}}}}"
+        ),
+    );
+    admin.ok("apply -f all.yaml --yes");
+    for command in [
+        "policy update vendor --description edited",
+        "policy create on-call --all --group ops --role debugger --for 4h",
+        "policy create lasting --all --group ops --role debugger",
+        "silence create planned -l team=hr --at 2097-01-01 --for 1h",
+        "silence create nightly -l team=hr --schedule @daily --for 1h",
+    ] {
+        admin.ok(&format!("{command} --yes"));
+    }
+
+    admin.write("all.yaml", "policies: {}\nmaintenance: {}");
+    let names = |entries: &Value| -> Vec<String> {
+        let entries = entries.as_array().unwrap().iter();
+        entries.map(|entry| entry["name"].as_str().unwrap().to_owned()).collect()
+    };
+    assert_eq!(
+        names(&admin.json("apply -f all.yaml")["undeclared"]),
+        ["lasting", "on-call", "vendor", "move", "nightly", "planned"]
+    );
+    let plan = admin.json("apply -f all.yaml --prune --yes");
+    assert_eq!(names(&plan["changes"]), ["lasting", "vendor", "move", "nightly"]);
+    assert_eq!(names(&plan["skipped"]), ["on-call", "planned"]);
+    assert_eq!(admin.ok("policy list -o name"), "on-call\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_cluster_blocks_no_other_entry() {
+    let admin = Administrator::start().await;
+    admin.ok("policy create old --all --group old --role clusterAdmin --yes");
+    admin.write(
+        "all.yaml",
+        "clusters: {new: {tier: test}}\npolicies: {}\n\
+         maintenance: {move: {clusters: [new], end: 2098-01-01}}",
+    );
+    for _ in 0..2 {
+        let ran = admin.run("apply -f all.yaml --prune --yes");
+        assert_eq!(ran.code, 7, "{ran:?}");
+        for entry in ["cluster new", "maintenance move"] {
+            assert!(ran.out.contains(&format!("! {entry} is skipped")), "{}", ran.out);
+        }
+        assert_eq!(admin.ok("policy list -o name"), "");
+    }
+    assert_eq!(admin.run("diff -f all.yaml").code, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probable_mistake_changes_nothing_in_a_script() {
+    let admin = Administrator::start().await;
+    add_clusters(&admin.cli);
+    admin.ok("cluster label a team=hr");
+    let before = admin.ok("export");
+    for command in [
+        "receiver create webhook hook http://127.0.0.1:1 --cluster c",
+        "cluster update -l team=hr --tier test --interval 1h",
+        "silence create b -l team=hr --for 1h",
+    ] {
+        admin.fails(command, 2, "confirmation required");
+    }
+    let misspelled = admin.cli.run_with(&["auth", "set-config"], "{isuer: 'http://a'}");
+    assert!(misspelled.code == 1 && misspelled.err.contains("unknown settings: isuer"));
+    admin.fails("connect grpc://127.0.0.1:1 --alias test", 1, "the context test exists");
+    assert_eq!(admin.ok("export"), before);
 }
 
 #[tokio::test]
@@ -382,10 +460,9 @@ receivers:
     password: hush
   s: {urls: []}
 policies: []
----
-clients: {a: [
 ";
     write(&cli, "files/a.yaml", yaml);
+    write(&cli, "files/a2.yaml", "clients: {}\n---\nclients: {a: [\n");
     write(&cli, "files/b.json", "{\n\t\"clusters\": {\"x\": {},\n\t\"x\": {}}\n}");
     write(&cli, "files/sub/c.csv", "Title\n\nid;muted\n\nb;no\nc;perhaps\n;yes\nd;no;more\n");
     write(&cli, "files/.hidden.yaml", "[");
@@ -411,8 +488,10 @@ clients: {a: [
     assert!(run(&cli, "apply -f -", "policies:\n", 2).err.contains("write policies: {} for no"));
     write(&cli, "tree/a.yaml", "policies: {}");
     write(&cli, "tree/more/b.yaml", "policies: {}");
-    assert!(run(&cli, "diff --prune -f tree", "", 2).err.contains("are not read: add -R"));
-    assert!(!run(&cli, "diff --prune -R -f tree", "", 2).err.contains("are not read"));
+    assert!(run(&cli, "diff --prune -f tree", "", 2).err.contains("tree/more/b.yaml is not read"));
+    for line in ["diff --prune -R -f tree", "diff --prune -f tree tree/more"] {
+        assert!(!run(&cli, line, "", 2).err.contains("is not read"), "{line}");
+    }
     assert!(run(&cli, "apply -f -", "# nothing", 2).err.contains("no sections"));
     assert!(run(&cli, "apply -f missing.yaml", "", 2).err.contains("cannot read missing.yaml"));
     // An error is not a difference: this command line has no server.
@@ -434,10 +513,14 @@ fn what_could_be_misread_is_an_error() {
             ":2: a key has no value",
         ),
         ("clusters: {a: {labels: {team=data}}}", ":1: a key has no value"),
+        ("policies: {p: {selector: '', until: ''}}", "until: this key has no value"),
+        ("policies: {p: {selector: '', project: ' '}}", "project: this key has no value"),
+        ("id,region,Teir\na,us,test\n", "name it tier"),
+        ("id,labels,label:team\na,team=hr,lab\n", ":2: cluster a: the label \"team\" has several"),
         ("connectors: {a: {config: {orgs: [{bindPW: a,hush}]}}}", ":1: a key has no value"),
         ("clusters:\n  a:\n    teir:\n", ":3: cluster a: teir: unknown field"),
         ("receivers:\n  a:\n    selector: !legacy\n    kind: slack", "must be in quotes"),
-        ("clusters: {a: {tier: !!map x}}", "must be in quotes"),
+        ("clusters: {a: {tier: !!map x}}", "standard input:1: "),
         ("id,region,notes\na,us,\"19 inch\nb,us,x\n", ":2: a cell starts with a quote"),
         ("id,region,notes\na,us,\"19 inch\nb,us,\"x\"\n", ":2: a cell starts with a quote"),
     ] {
@@ -459,9 +542,14 @@ async fn linked_directories_large_files_and_aliases_are_read() {
     {
         std::os::unix::fs::symlink(target, cli.home().join(link)).unwrap();
     }
+    assert!(run(&cli, "diff -R -f config", "", 2).err.contains("the link config/old is missing"));
+    fs::remove_file(cli.home().join("config/old")).unwrap();
     let diff = run(&cli, "diff -R -f config", "", 1);
     assert_eq!(["linked", "north"].map(|text| diff.out.matches(text).count()), [2, 1]);
-    assert!(diff.err.contains("config/old is not read"), "{}", diff.err);
-    write(&cli, "large.csv", format!("id,tier,\na,large,{}\n", "x".repeat(17 << 20)));
+    write(&cli, "large.csv", format!("id,tier,\na,large,{}\n", "x".repeat(1 << 20)));
     assert!(run(&cli, "diff -f large.csv", "", 1).out.contains("large"));
+    write(&cli, "large.csv", "x".repeat(17 << 20));
+    for file in ["large.csv", "/dev/zero"] {
+        assert!(run(&cli, &format!("apply -f {file}"), "", 2).err.contains("larger than 16777216"));
+    }
 }

@@ -44,11 +44,13 @@ fn random_configuration(rng: &mut StdRng) -> Value {
         let selector = pick(json!([null, "", "!team", "team=hr", "team,tier!=test"]));
         if !selector.is_null() {
             file["policies"][name] = json!({
-                "selector": selector,
-                "principals": pick(json!([["group:x"], ["group:y"], GROUPS])),
-                "roles": pick(json!([["repoReader"], ["repoReader", "repoWriter"]])),
-                "project": pick(json!(["", "", "p"])),
+            "selector": selector,
+            "principals": pick(json!([["group:x"], ["group:y"], GROUPS])),
+            "roles": pick(json!([["repoReader"], ["repoReader", "repoWriter"]])),
             });
+            if pick(json!([false, false, true])) == true {
+                file["policies"][name]["project"] = json!("p");
+            }
         }
     }
     file
@@ -215,12 +217,4 @@ async fn the_plan_of_an_enrollment_names_the_roles_that_begin_and_end() {
         shown.contains("* Policy lab grants") && shown.contains("* Policy hr withdraws"),
         "{shown}"
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_row_with_two_values_of_a_label_gets_a_warning() {
-    let admin = with_clusters(&[]).await;
-    admin.write("all.csv", "id,labels,label:team\na,team=hr,lab\n");
-    admin.fails("apply -f all.csv", 0, "all.csv:2: the label \"team\" has several values");
-    assert_eq!(admin.listed("-l team=lab"), ["a"]);
 }

@@ -4,3 +4,4 @@ mod changed_configuration;
 mod data_key;
 mod environment_secrets;
 mod leaks;
+mod redirected_output;

@@ -12,7 +12,7 @@ use muster_replica::CallError;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::{Cluster, Fleet};
 use muster_state::notifications::Route;
-use muster_state::selector::Selector;
+use muster_state::selector::{Selector, is_label_value};
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 use muster_system::saturating_cast;
@@ -26,6 +26,7 @@ use super::attributes::milliseconds;
 use super::cluster::{fleet_cluster, state_message};
 use super::liveness::{self, evaluated_liveness, list_part};
 use super::silences::stored::single_cluster_messages;
+use super::version::Version;
 use crate::search::Search;
 
 /// Maximum and default page size.
@@ -71,6 +72,7 @@ impl Query {
             livenesses.extend(liveness.map(|(liveness, _)| liveness));
         }
 
+        check_form(filter)?;
         let silent_for = filter.silent_for.as_ref();
         Ok(Query {
             id_prefix: id_prefix.to_owned(),
@@ -80,7 +82,7 @@ impl Query {
             regions: filter.regions.iter().cloned().collect(),
             tiers: filter.tiers.iter().cloned().collect(),
             selector: Selector::parse(&filter.selector).map_err(CallError::Rejected)?,
-            version: filter.version.clone(),
+            version: filter.version.trim_start_matches('v').to_owned(),
             text: filter.text.to_lowercase(),
             silent_for_us: silent_for
                 .map_or(Ok(0), |it| milliseconds("silent_for", it))?
@@ -152,6 +154,7 @@ impl Query {
     fn matches_version(&self, version: &str) -> bool {
         self.version.is_empty()
             || version
+                .trim_start_matches('v')
                 .strip_prefix(&self.version)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-', '+']))
     }
@@ -170,6 +173,24 @@ impl Query {
         let since = last_heartbeat.max(cluster.created_at);
         (now - since).to_micros() >= self.silent_for_us
     }
+}
+
+/// Refuses patterns and comparisons, which would silently match no cluster.
+fn check_form(filter: &ClusterFilter) -> Result<(), Status> {
+    if !filter.version.is_empty() && Version::parse(&filter.version).is_none() {
+        return Err(Status::invalid_argument(
+            "invalid version: it must be like 2.11 or 2.11.6; to compare versions, use muster \
+             cluster report --older-than",
+        ));
+    }
+    for (field, values) in [("region", &filter.regions), ("tier", &filter.tiers)] {
+        if !values.iter().all(|value| is_label_value(value)) {
+            return Err(Status::invalid_argument(format!(
+                "invalid {field}: it must be a whole name, without spaces or wildcards"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Most texts are in lower case already, and a search reads millions of them.

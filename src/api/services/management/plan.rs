@@ -1,8 +1,7 @@
 //! One dry run of several requests.
 
 use muster_base::secrets::data_key::DataKey;
-use muster_log::{ConfirmPolicies, ModifyRoleBinding, RemoveReceiver, Resource};
-use muster_pachyderm::auth_v2::ResourceType;
+use muster_log::{ConfirmPolicies, RemoveReceiver};
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,

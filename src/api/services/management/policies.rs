@@ -11,6 +11,7 @@ use muster_proto::v1::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::command::ReplicatedCommand;
+use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State, versions};
 use prost_types::Timestamp;
@@ -43,8 +44,17 @@ pub(super) async fn set(
 }
 
 pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
-    let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
-        request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
+    let AccessPolicy {
+        name,
+        selector,
+        principals,
+        roles,
+        project,
+        description,
+        take_over,
+        end,
+        declared,
+    } = request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
 
     let stored = state.management().policies().get(&name);
     if !request.force {
@@ -57,6 +67,9 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
     versions::check("policy", stored, &if_version).map_err(CallError::Rejected)?;
 
     let end_us = end.map_or(Ok(0), end_time)?;
+    let is_undeclared = state.has(Feature::DeclaredEntries)
+        && !declared
+        && stored.is_none_or(|stored| stored.is_undeclared);
     let policy = log::AccessPolicy {
         name,
         selector,
@@ -66,6 +79,7 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
         description,
         take_over,
         end_us,
+        is_undeclared,
     };
     Ok(SetAccessPolicy { policy: Some(policy), if_version, keep_newer: request.keep_newer })
 }

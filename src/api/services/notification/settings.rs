@@ -6,7 +6,7 @@ use bytes::Bytes;
 use muster_base::secrets::data_key::DataKey;
 use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
 use muster_notifications::credentials::{self, Credentials};
-use muster_notifications::{check_receiver_url, is_email_address};
+use muster_notifications::{SMTP_WITHOUT_TLS, check_receiver_url, is_email_address};
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverCredentials};
 use muster_replica::status::require_expanded;
 use muster_replica::status::required;
@@ -243,6 +243,15 @@ pub(super) fn sealed_credentials(
         )));
     }
 
+    let is_without_tls = |stored: &String| {
+        let url = receiver_url::decrypt(&settings.name, stored, key).unwrap_or_default();
+        Url::parse(&url).is_ok_and(|url| url.scheme() == SMTP_WITHOUT_TLS)
+    };
+    if !all.password.is_empty() && settings.urls.iter().any(is_without_tls) {
+        return Err(Status::invalid_argument(
+            "invalid credentials: a password needs a mail server with TLS",
+        ));
+    }
     all.check(settings.kind())
         .map_err(|reason| Status::invalid_argument(format!("invalid credentials: {reason}")))?;
     let sealed = credentials::encrypt(&settings.name, &all, key)

@@ -140,19 +140,15 @@ impl Kind for Client {
         Ok(Outcome::Change(change))
     }
 
-    async fn prune(
-        context: &Context<'_>,
-        name: &str,
-        _: &Stored,
-    ) -> Result<Option<Outcome>, Status> {
+    async fn prune(context: &Context<'_>, name: &str, _: &Stored) -> Result<Outcome, Status> {
         if context.login().await?.client_id == name {
-            return Ok(Some(Outcome::Skip("logins to this server use it".to_owned())));
+            return Ok(Outcome::Skip("logins to this server use it".to_owned()));
         }
         if let Some(cluster) = context.cluster_of(name).await? {
-            return Ok(Some(Outcome::Skip(format!("the cluster {cluster} uses it"))));
+            return Ok(Outcome::Skip(format!("the cluster {cluster} uses it")));
         }
         let request = DeleteOidcClientRequest { id: name.to_owned() };
-        Ok(Some(Outcome::Change(Change::new(Request::DeleteClient(request)))))
+        Ok(Outcome::Change(Change::new(Request::DeleteClient(request))))
     }
 }
 

@@ -54,6 +54,7 @@ impl Kind for Cluster {
     const SECTION: &'static str = "clusters";
     const NOUN: &'static str = "cluster";
     const COUNT_MAX: usize = limits::CLUSTERS_MAX;
+    const IS_OWNED_BY_FILES: bool = false;
 
     type Stored = Registered;
 
@@ -96,8 +97,10 @@ impl Kind for Cluster {
         context: &Context<'_>,
         target: Target<'_, Registered>,
     ) -> Result<Outcome, EntryProblem> {
-        let unknown = || EntryProblem::new("", "the cluster is not registered: enroll it first");
-        let stored = &with_only_own_mute(target.stored.ok_or_else(unknown)?.clone());
+        let Some(stored) = target.stored else {
+            return Ok(Outcome::UnknownCluster("it is not registered: enroll it first".to_owned()));
+        };
+        let stored = &with_only_own_mute(stored.clone());
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {
             return Err(EntryProblem::new("mute_reason", "it needs muted: true"));
@@ -161,8 +164,8 @@ impl Kind for Cluster {
         }
     }
 
-    async fn prune(_: &Context<'_>, _: &str, _: &Registered) -> Result<Option<Outcome>, Status> {
-        Ok(None)
+    async fn prune(_: &Context<'_>, _: &str, _: &Registered) -> Result<Outcome, Status> {
+        Ok(Outcome::Skip("only muster cluster delete removes a cluster".to_owned()))
     }
 
     fn is_blank(&self) -> bool {

@@ -115,11 +115,7 @@ impl Kind for Connector {
         Ok(Outcome::Change(change))
     }
 
-    async fn prune(
-        context: &Context<'_>,
-        name: &str,
-        _: &Self::Stored,
-    ) -> Result<Option<Outcome>, Status> {
+    async fn prune(context: &Context<'_>, name: &str, _: &Self::Stored) -> Result<Outcome, Status> {
         let server = context.server;
         let user = context.caller().await?.name.clone();
         if UserName::is_user(&user) {
@@ -128,7 +124,7 @@ impl Kind for Connector {
             let response = server.call(server.provider().list_sessions(request)).await;
             let sessions = response.unwrap_or_default().sessions;
             if sessions.is_empty() || sessions.iter().any(|session| session.connector == name) {
-                return Ok(Some(Outcome::Skip("you may need this connector to log in".to_owned())));
+                return Ok(Outcome::Skip("you may need this connector to log in".to_owned()));
             }
         }
         let request = DeleteIdpConnectorRequest { id: name.to_owned() };
@@ -142,7 +138,7 @@ impl Kind for Connector {
                 users.leaving
             ));
         }
-        Ok(Some(Outcome::Change(change)))
+        Ok(Outcome::Change(change))
     }
 }
 

@@ -13,7 +13,7 @@ use muster_state::limits;
 use prost_types::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{Context, Kind, Target, is_default};
 use crate::apply::duration::Duration;
@@ -98,7 +98,13 @@ impl Kind for Maintenance {
         }
 
         let check = StartMaintenanceRequest { dry_run: true, ..request.clone() };
-        let checked = context.server.call(context.server.fleet().start_maintenance(check)).await?;
+        let checked = context.server.call(context.server.fleet().start_maintenance(check)).await;
+        let checked = match checked {
+            Err(status) if status.code() == Code::NotFound => {
+                return Ok(Outcome::UnknownCluster(status.message().to_owned()));
+            }
+            checked => checked?,
+        };
         let old = target.stored.map(Maintenance::exported);
         let new = Maintenance::exported(&checked.window.unwrap_or_default());
 
@@ -114,13 +120,12 @@ impl Kind for Maintenance {
         _: &Context<'_>,
         name: &str,
         stored: &MaintenanceWindow,
-    ) -> Result<Option<Outcome>, Status> {
-        // Typically an operator has started it for the work that is going on.
-        Ok(Some(if stored.schedule.is_empty() && !stored.waiting {
-            Outcome::Skip("the maintenance is running, and ends at its scheduled time".to_owned())
-        } else {
-            Outcome::Change(deletion(name))
-        }))
+    ) -> Result<Outcome, Status> {
+        let ends_by_itself = stored.schedule.is_empty() && stored.end.is_some();
+        if ends_by_itself && !stored.declared {
+            return Ok(super::spare_temporary_entry());
+        }
+        Ok(Outcome::Change(deletion(name)))
     }
 }
 
@@ -166,6 +171,7 @@ impl Maintenance {
             schedule: self.schedule.clone(),
             time_zone: self.time_zone.clone(),
             duration: self.duration.and_then(Duration::to_message),
+            declared: true,
             ..MaintenanceWindow::default()
         };
         let start_at = time("start", self.start.as_deref())?;

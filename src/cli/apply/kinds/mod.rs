@@ -47,6 +47,8 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
     const COUNT_MAX: usize;
     /// An entry is a list instead of a map.
     const IS_LIST: bool = false;
+    /// Whether the files create and delete the entries, instead of only changing existing ones.
+    const IS_OWNED_BY_FILES: bool = true;
     /// Without these, an entry grants more. So an unset variable in a template must not leave them out.
     const NARROWING_FIELDS: &'static [&'static str] = &[];
 
@@ -73,12 +75,12 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
     ) {
     }
 
-    /// What `--prune` does with an entry that no file has; none if it is never deleted.
+    /// What `--prune` does with an entry that no file has.
     async fn prune(
         context: &Context<'_>,
         name: &str,
         stored: &Self::Stored,
-    ) -> Result<Option<Outcome>, Status>;
+    ) -> Result<Outcome, Status>;
 
     /// Whether an export can leave it out.
     fn is_blank(&self) -> bool {
@@ -100,6 +102,11 @@ pub(super) struct Target<'a, S> {
 
 pub(super) fn read_failure<K: Kind>(server: &Server, status: &Status) -> Failure {
     request_failure(server, &format!("cannot get the {} of", K::SECTION.replace('_', " ")), status)
+}
+
+/// Somebody has created such an entry for the work that is going on, such as a role for the person on call.
+fn spare_temporary_entry() -> Outcome {
+    Outcome::Skip("it was created outside the files, and ends by itself".to_owned())
 }
 
 /// For fields that an export leaves out.

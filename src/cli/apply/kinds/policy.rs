@@ -118,6 +118,7 @@ impl Kind for Policy {
             description,
             take_over,
             end,
+            declared: true,
         };
 
         let check = SetPolicyRequest {
@@ -149,14 +150,13 @@ impl Kind for Policy {
         Ok(Outcome::Change(change))
     }
 
-    async fn prune(
-        _: &Context<'_>,
-        name: &str,
-        _: &AccessPolicy,
-    ) -> Result<Option<Outcome>, Status> {
+    async fn prune(_: &Context<'_>, name: &str, stored: &AccessPolicy) -> Result<Outcome, Status> {
+        if stored.end.is_some() && !stored.declared {
+            return Ok(super::spare_temporary_entry());
+        }
         let request =
             RemovePolicyRequest { name: name.to_owned(), dry_run: false, keep_newer: false };
-        Ok(Some(Outcome::Change(Change::new(Request::RemovePolicy(request)))))
+        Ok(Outcome::Change(Change::new(Request::RemovePolicy(request))))
     }
 }
 

@@ -157,10 +157,10 @@ impl Kind for Receiver {
         Ok(Outcome::Change(change))
     }
 
-    async fn prune(_: &Context<'_>, name: &str, _: &Receiver) -> Result<Option<Outcome>, Status> {
+    async fn prune(_: &Context<'_>, name: &str, _: &Receiver) -> Result<Outcome, Status> {
         let request = RemoveReceiverRequest { name: name.to_owned() };
         let notes = vec![REMOVAL_NOTE.to_owned()];
-        Ok(Some(Outcome::Change(Change { notes, ..Change::new(Request::RemoveReceiver(request)) })))
+        Ok(Outcome::Change(Change { notes, ..Change::new(Request::RemoveReceiver(request)) }))
     }
 }
 

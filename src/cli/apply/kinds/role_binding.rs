@@ -82,13 +82,13 @@ impl Kind for RoleBinding {
         context: &Context<'_>,
         name: &str,
         stored: &RoleBinding,
-    ) -> Result<Option<Outcome>, Status> {
+    ) -> Result<Outcome, Status> {
         let Some(change) = RoleBinding::default().change(context.caller().await?, name, stored)
         else {
-            return Ok(Some(Outcome::Skip("you would lose its roles".to_owned())));
+            return Ok(Outcome::Skip("you would lose its roles".to_owned()));
         };
         require_permission(context).await?;
-        Ok(Some(Outcome::Change(change)))
+        Ok(Outcome::Change(change))
     }
 }
 

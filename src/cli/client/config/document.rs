@@ -3,10 +3,11 @@
 //!
 //! Reading and printing a document preserves its text, including unknown keys.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use muster_text::yaml::{self, Booleans, IsText};
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -92,74 +93,32 @@ impl Node {
             entries.retain(|(name, _)| name != key);
         }
     }
+}
 
-    fn write(&self, depth: usize, out: &mut String) {
+impl Serialize for Node {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Node::Null => out.push_str("null"),
-            Node::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
-            Node::Number(value) => out.push_str(&value.to_string()),
-            Node::Text(text) => quote(text, out),
-            Node::List(items) => {
-                write_all('[', ']', depth, items, out, |item, out| item.write(depth + 1, out));
-            }
+            Node::Null => serializer.serialize_unit(),
+            Node::Bool(value) => serializer.serialize_bool(*value),
+            Node::Number(value) => value.serialize(serializer),
+            Node::Text(text) => serializer.serialize_str(text),
+            Node::List(items) => serializer.collect_seq(items),
             Node::Map(entries) => {
-                write_all('{', '}', depth, entries, out, |(key, value), out| {
-                    quote(key, out);
-                    out.push_str(": ");
-                    value.write(depth + 1, out);
-                });
+                serializer.collect_map(entries.iter().map(|(key, value)| (key.as_str(), value)))
             }
         }
     }
-}
-
-fn write_all<T>(
-    open: char,
-    close: char,
-    depth: usize,
-    items: &[T],
-    out: &mut String,
-    write: impl Fn(&T, &mut String),
-) {
-    out.push(open);
-    for (position, item) in items.iter().enumerate() {
-        out.push_str(if position == 0 { "\n" } else { ",\n" });
-        out.push_str(&"  ".repeat(depth + 1));
-        write(item, out);
-    }
-    if !items.is_empty() {
-        out.push('\n');
-        out.push_str(&"  ".repeat(depth));
-    }
-    out.push(close);
-}
-
-fn quote(text: &str, out: &mut String) {
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\u{1f}' => {
-                let _ = write!(out, "\\u{:04x}", u32::from(c));
-            }
-            _ => out.push(c),
-        }
-    }
-    out.push('"');
 }
 
 /// Without a newline at the end.
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut out = String::new();
-        self.write(0, &mut out);
-        f.write_str(&out)
+        let mut json = serde_json::to_string_pretty(self).map_err(|_| fmt::Error)?;
+        // Go also escapes these characters, which can occur only in strings.
+        for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+            json = json.replace(character, &format!("\\u{:04x}", u32::from(character)));
+        }
+        f.write_str(&json)
     }
 }
 

@@ -352,7 +352,11 @@ fn lock(folder: &Path) -> Option<File> {
 /// the old file stays intact. New files are readable by their owner only.
 fn replace_or_overwrite(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
     match replace_file(folder, path, text) {
-        Err(error) if may_be_mounted(&error) && path.exists() => fs::write(path, text),
+        Err(error) if may_be_mounted(&error) && path.exists() => {
+            // A mounted file may belong to another user, who then has chosen its permissions.
+            drop(File::open(path).and_then(|file| crate::output::make_private(&file)));
+            fs::write(path, text)
+        }
         result => result,
     }
 }

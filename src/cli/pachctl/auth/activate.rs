@@ -41,6 +41,7 @@ impl Activate {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let which = self.on.context_kind();
         let mut server = Server::open(invocation, which).await?;
+        output::prepare_for_secret()?;
         // A token that the server generates would be gone with a lost response, and there is no second one.
         let root_token = if self.supply_root_token { read_token()? } else { entropy::uuid() };
 

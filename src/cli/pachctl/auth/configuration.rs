@@ -49,7 +49,7 @@ impl GetConfig {
             }
         };
         // pachctl prints an extra empty line.
-        output::data(&format!("{}\n", text.map_err(Failure::pachctl)?))
+        output::secret(&format!("{}\n", text.map_err(Failure::pachctl)?))
     }
 }
 
@@ -69,9 +69,9 @@ impl SetConfig {
 
 fn read(file: &str) -> Result<OidcConfig, Failure> {
     let text = input::read(file).map_err(Failure::pachctl)?;
-    let given = OidcDocument::read(&text)
-        .map_err(|reason| Failure::pachctl(format!("could not parse config: {reason}")))?;
+    let invalid = |reason: String| Failure::pachctl(format!("could not parse config: {reason}"));
+    let given = OidcDocument::read(&text).map_err(invalid)?;
     let keys = muster_config::read(&text).map(muster_config::ignored_keys::<OidcDocument>);
-    input::warn_of_ignored(&keys.unwrap_or_default());
+    input::refuse_unknown(&keys.unwrap_or_default()).map_err(invalid)?;
     Ok(given.into())
 }

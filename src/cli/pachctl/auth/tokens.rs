@@ -166,6 +166,7 @@ impl RotateRootToken {
             _ => self.supply_token,
         };
         let server = Server::open(invocation, ContextKind::Active).await?;
+        output::prepare_for_secret()?;
         let request = RotateRootTokenRequest { root_token };
         let response = server.call(server.auth().rotate_root_token(request)).await;
         let token = response.map_err(|status| raw(&status))?.root_token;

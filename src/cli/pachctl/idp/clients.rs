@@ -123,7 +123,7 @@ impl Update {
     }
 }
 
-/// Stores the named `fields` of Muster's own settings, or warns if the server does not know them.
+/// Stores the named `fields` of Muster's own settings.
 async fn configure(
     server: &Server,
     id: String,
@@ -133,7 +133,7 @@ async fn configure(
     let request = ConfigureClientRequest { id, settings: Some(settings), fields };
     let response = server.call(server.provider().configure_client(request)).await;
     if if_implemented(response).map_err(|status| failure_without_code(&status))?.is_none() {
-        output::write_stderr_line("warning: this server ignores Muster's settings of clients");
+        return Err(Failure::pachctl("this server does not support Muster's settings of clients"));
     }
     Ok(())
 }

@@ -162,8 +162,7 @@ pub(crate) fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
         .map_err(|error| Failure::pachctl(parse_error::json(&error)))
 }
 
-/// Reads a connector as pachctl does: five keys, case-insensitive. Others are ignored, unless they
-/// were meant to restrict access.
+/// Reads a connector as pachctl does: five keys, case-insensitive.
 pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
     let Value::Object(mut given) = given else {
         return Err("a connector must be an object with id, name, type and config".to_owned());
@@ -188,7 +187,7 @@ pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
     let kind = kind?;
     muster_config::check_beside_config(&kind, &given).map_err(|fault| fault.to_string())?;
 
-    input::warn_of_ignored(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
+    input::refuse_unknown(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>())?;
     Ok(IdpConnector {
         id: id?,
         name: name?,
@@ -223,9 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn known_keys_are_case_insensitive_and_others_ignored() {
-        let given = json!({"ID": "a", "name": "A", "Type": "oidc", "VERSION": 1, "configVersion": 7,
-            "jsonConfig": "{}", "config": {"port": 30}});
+    fn known_keys_are_case_insensitive_and_others_refused() {
+        let given =
+            json!({"ID": "a", "name": "A", "Type": "oidc", "VERSION": 1, "config": {"port": 30}});
+        let misspelled = json!({"id": "a", "type": "oidc", "nmae": "A"});
+        assert_eq!(read(misspelled).unwrap_err(), "unknown settings: nmae");
         let read = read(given).unwrap();
         assert_eq!((read.id.as_str(), read.r#type.as_str(), read.config_version), ("a", "oidc", 1));
         assert_eq!(read.json_config, "");

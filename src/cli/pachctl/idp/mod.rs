@@ -179,9 +179,10 @@ async fn rotate_key(server: &Server) -> Result<(), Failure> {
     ))
 }
 
-/// Parses a document and warns about unknown keys.
+/// Parses a document that has no unknown keys.
 fn parse_known<T: DeserializeOwned>(given: Value) -> Result<T, Failure> {
-    input::warn_of_ignored(&muster_config::ignored_keys::<T>(given.clone()));
+    input::refuse_unknown(&muster_config::ignored_keys::<T>(given.clone()))
+        .map_err(parse_failure)?;
     muster_config::document(given).map_err(parse_failure)
 }
 
@@ -189,7 +190,7 @@ fn parse_failure(reason: impl Display) -> Failure {
     Failure::pachctl(format!("unable to parse config: {reason}"))
 }
 
-/// Prints a document as pachctl does, followed by an empty line.
+/// Prints a document as pachctl does, followed by an empty line. Connectors and clients contain secrets.
 fn print_document(shown: Shown, document: &impl Serialize) -> Result<(), Failure> {
     let options = serde_saphyr::ser_options! {
         indent_step: 4,
@@ -201,5 +202,5 @@ fn print_document(shown: Shown, document: &impl Serialize) -> Result<(), Failure
     let yaml = yaml.map_err(|error| Failure::pachctl(error.to_string()))?;
     let json =
         serde_json::to_value(document).map_err(|error| Failure::pachctl(error.to_string()))?;
-    shown.print(&format!("{}\n\n", yaml.trim_end()), &json)
+    shown.print_secret(&format!("{}\n\n", yaml.trim_end()), &json)
 }

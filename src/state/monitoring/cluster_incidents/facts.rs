@@ -18,7 +18,6 @@ use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::{Evaluator, Monitor};
-use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
 
 impl Monitor<'_> {

@@ -27,6 +27,7 @@ impl Evaluator<'_> {
 
         let now = self.entry.time;
         let immediate = |name: &str, reason: &str, end, is_maintenance| Silence {
+            is_declared: false,
             name: name.to_owned(),
             author: author.to_owned(),
             reason: reason.to_owned(),

@@ -16,7 +16,6 @@ use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
 use crate::selector::Selector;
-use crate::texts::format_seconds;
 use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, owner, versions};
 
@@ -154,6 +153,9 @@ impl ReplicatedCommand for StartMaintenance {
             &self.if_version,
         )?;
         let selector = check_planned(silence, state, now)?;
+        if silence.is_declared {
+            state.require(Feature::DeclaredEntries)?;
+        }
 
         let start = if silence.is_waiting { silence.start().max(now) } else { now };
         let new = (Silence::load(silence).between(start, silence.end(), now), selector);

@@ -77,6 +77,7 @@ impl ScriptLine<'_> {
                     duration_us: seconds("for").unwrap_or(0),
                     clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
                     is_without_maintenance: text("muting").is_some(),
+                    is_declared: text("declared").is_some(),
                     ..SilenceRecord::default()
                 }),
             }),

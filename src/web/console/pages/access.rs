@@ -1,6 +1,6 @@
 //! The roles of principals on the server, and the tokens of robots.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::auth_v2::{

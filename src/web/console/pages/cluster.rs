@@ -23,12 +23,12 @@ use super::incidents::IncidentRows;
 use super::management::cluster::{ManagementCard, drift};
 use super::section::{Cell, Row, Section, column};
 use super::status_card::{StatusCard, worst_open};
+use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
-use crate::console::{Outcome, wording};
 
 const INCIDENTS: u32 = 10;
 

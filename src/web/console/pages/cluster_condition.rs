@@ -9,7 +9,6 @@ use super::status_card::StatusCard;
 use crate::console::manual::runbook_url;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, sentence};
-use crate::console::wording;
 
 pub(super) fn condition(context: &RequestContext, cluster: &Cluster) -> Condition {
     describe(cluster, context.server.now().to_proto())

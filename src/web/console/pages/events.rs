@@ -15,7 +15,7 @@ use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
 use crate::console::text::sentence;
 use crate::console::text::{Time, Tone, cluster_url};
-use crate::console::{Outcome, download, wording};
+use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/events";
 

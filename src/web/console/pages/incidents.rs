@@ -13,6 +13,7 @@ use tonic::Status;
 use super::cluster_condition::{condition, heading, start_text};
 use super::section::page_size;
 use super::{Link, PAGE_SIZE, Tab};
+use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
@@ -22,7 +23,6 @@ use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, own_page, url};
 use crate::console::text::{Badge, Time, Tone, count_of, number, sentence};
-use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/incidents";
 /// Incidents that the form of an acknowledgement describes.

@@ -179,7 +179,9 @@ fn destination_fields(shown: &NotificationReceiver) -> Vec<Field> {
             optional_url.hint("Only for another endpoint, such as that of the EU."),
         ],
         Kind::Email => vec![
-            url("The mail server: smtp://HOST:587 with STARTTLS, or smtps://HOST:465."),
+            url(
+                "The mail server: smtp://HOST:587 with STARTTLS, smtps://HOST:465, or smtp+insecure://HOST:25 without TLS and password.",
+            ),
             Field::new("from", "Sender", &shown.email_from).required(),
             Field::new("to", "Recipients", &shown.email_to.join(", "))
                 .hint("Separate addresses with commas.")

@@ -14,13 +14,13 @@ use tonic::Status;
 
 use super::Link;
 use super::status_card::StatusCard;
+use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, count, number, or_dash, sentence, span};
-use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/replicas";
 

@@ -141,7 +141,7 @@ fn the_reference_of_the_command_line_is_up_to_date() {
         &table(["subject", "commands"], contents),
         "\n## Shared flags\n\nEvery command accepts `-h, --help` and these flags:\n",
         &table(HEADER, global.map(row)),
-        "\nMany commands accept the following flags. The section of each command names those that it has.\n",
+        "\nMany commands accept the following flags. The section of each command names those that it has. Those that choose the server, and `--output`, `--no-headers`, `--dry-run` and `--yes`, can also precede the command.\n",
         &table(HEADER, shared.clone()),
     ]
     .concat();

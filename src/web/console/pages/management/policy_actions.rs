@@ -5,8 +5,6 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_state::auth::principal::GROUP_PREFIX;
-use muster_state::auth::user_name::UserName;
 use muster_state::rpcs;
 use prost::Message;
 use tonic::Status;
@@ -20,7 +18,6 @@ use super::{Confirmation, Link, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
-use crate::console::inputs::principals::known_principals;
 use crate::console::inputs::times::shown_zone;
 use crate::console::plan::Plan;
 use crate::console::problem::present;

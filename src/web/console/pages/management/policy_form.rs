@@ -192,6 +192,7 @@ pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
         description: text("description"),
         take_over: text("by_hand") == "take-over",
         end: entered_end(context).unwrap_or_default(),
+        declared: false,
     }
 }
 

@@ -8,10 +8,10 @@ use muster_views::review::MUSTER;
 use tonic::Status;
 
 use super::review::{PATH, activity, findings_cell};
-use super::{Page, api, user_access};
+use super::{api, user_access};
 use crate::console::pages::section::{Cell, Row, Section, column, optional, page_size};
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Time, Tone, count_of};
+use crate::console::text::{Time, count_of};
 
 #[derive(Default)]
 struct Holder {
