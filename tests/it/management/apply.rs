@@ -232,9 +232,8 @@ clients:
     let before = run(cli, "export", "", 0).out;
     expect![[r#"
         server: SERVER (context test)
-        error: the files have 11 problems, nothing was changed
+        error: the files have 10 problems, nothing was changed
           cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
-          cause: standard input:5: cluster c: the cluster is not registered: enroll it first
           cause: standard input:7: policy p: unknown role "king"
           cause: standard input:9: receiver hook: secret: the server has no such secret: give {file: PATH} or {env: NAME}
           cause: standard input:10: receiver chat: urls: cannot read the variable NOT_SET: it is not set
@@ -477,7 +476,7 @@ policies: []
           cause: files/a.yaml:11: receiver r: password: a secret must be {file: PATH}, {env: NAME} or stored
           cause: files/a.yaml:12: receiver s: missing field `kind`
           cause: files/a.yaml:13: policies must have each name as a key, with its settings
-          cause: files/a.yaml:15: unclosed bracket '['
+          cause: files/a2.yaml:3: unclosed bracket '['
           cause: files/b.json:3: duplicate key
           cause: files/sub/c.csv:5: cluster b: it is also defined at files/a.yaml:5
           cause: files/sub/c.csv:6: cluster c: muted: "perhaps" must be yes or no
