@@ -1,7 +1,7 @@
 # Example for Alertmanager. Check it with `amtool check-config alertmanager.yml`.
 #
-# Prometheus sends the alerts of alerts.rules.yml, which have the label `job` and count clusters. Muster can send its
-# incidents to the same Alertmanager itself: those alerts have the label `muster`, and name each cluster in `cluster_id`.
+# Prometheus sends the alerts about Muster, which have the label `job`. Muster sends the incidents of clusters itself:
+# those alerts have the label `muster`, and name each cluster in `cluster_id`.
 #
 # Add no inhibition rules for these alerts, not even for escalations. Alertmanager can drop the end of an inhibited
 # alert, and then take its next start for a repetition.
@@ -18,17 +18,15 @@ route:
     # Visible in Alertmanager, but not sent.
     - matchers: ['severity="info"']
       receiver: none
-    # If Muster sends all its incidents here, uncomment this route, so that Prometheus does not page for them again.
-    # The exceptions can fire without an alert of Muster. If only some groups send theirs, add a matcher for `job`.
-    # - matchers: ['replaceable!=""', 'replaceable!~"receiver|replica|retention|secret"']
+    # Muster also sends the incidents about itself. If Prometheus has alerts.rules.yml, uncomment this route, so that
+    # you get them only once.
+    # - matchers: ['muster!=""', 'alertname!~"MusterCluster.*|Muster(Region|Fleet)Disrupted"']
     #   receiver: none
     # Muster has decided which of its alerts belong to one page, as it does for PagerDuty.
     - matchers: ['muster!=""', 'page!=""']
       group_by: [severity, page, restore]
       group_interval: 1m
-    # An outage fires further alerts as it lasts. Without `alertname` in the group, they are one page.
-    - matchers: ['muster=""', 'alertname=~"MusterClusters(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
-      group_by: [severity, job, region]
+    - matchers: ['alertname="MusterIncidentsOpen"']
       # The group can outlive its resolution, and the next outage then waits for this interval.
       group_interval: 1m
     # An alert that Muster has opened before feature level 10 has no `page`. Its end must reach the same group.
@@ -42,23 +40,26 @@ route:
 receivers:
   - name: none
   # Keep the services that you use. Alertmanager's default title starts with the ID of the page, so each of them
-  # gets the summary of the first alert instead, which names the problem and the cluster. An alert of other
-  # rules may have no summary, and then gives its name.
+  # gets the number of alerts and the summary of the first one instead, which names the problem and the cluster. An
+  # alert of other rules may have no summary, and then gives its name. A warning ends when its outage becomes critical.
   - name: operators
     slack_configs:
       - api_url: http://receiver.example/slack
         send_resolved: true
-        title: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'
+        title: '{{ $alerts := or .Alerts.Firing .Alerts }}{{ $first := index $alerts 0 }}{{ if eq .Status "resolved" }}{{ if $first.Annotations.escalated }}Escalated{{ else }}Resolved{{ end }}: {{ end }}{{ if gt (len $alerts) 1 }}{{ len $alerts }} alerts: {{ end }}{{ or $first.Annotations.summary $first.Labels.alertname }}'
+        # A phone shows this in its notification.
+        fallback: '{{ $alerts := or .Alerts.Firing .Alerts }}{{ $first := index $alerts 0 }}{{ if eq .Status "resolved" }}{{ if $first.Annotations.escalated }}Escalated{{ else }}Resolved{{ end }}: {{ end }}{{ if gt (len $alerts) 1 }}{{ len $alerts }} alerts: {{ end }}{{ or $first.Annotations.summary $first.Labels.alertname }}'
+        text: "{{ range or .Alerts.Firing .Alerts }}{{ or .Annotations.resolution .Annotations.summary }}\n{{ end }}"
     email_configs:
       - to: operators@corp.example
         from: alertmanager@corp.example
         smarthost: mail.example:587
         send_resolved: true
         headers:
-          Subject: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'
+          Subject: '{{ $alerts := or .Alerts.Firing .Alerts }}{{ $first := index $alerts 0 }}{{ if eq .Status "resolved" }}{{ if $first.Annotations.escalated }}Escalated{{ else }}Resolved{{ end }}: {{ end }}{{ if gt (len $alerts) 1 }}{{ len $alerts }} alerts: {{ end }}{{ or $first.Annotations.summary $first.Labels.alertname }}'
     pagerduty_configs:
       - routing_key: replace-with-your-key
         # Delete this line to reach PagerDuty itself.
         url: http://receiver.example/pagerduty
         severity: '{{ .CommonLabels.severity }}'
-        description: '{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ with index (or .Alerts.Firing .Alerts) 0 }}{{ or .Annotations.summary .Labels.alertname }}{{ end }}'
+        description: '{{ $alerts := or .Alerts.Firing .Alerts }}{{ $first := index $alerts 0 }}{{ if eq .Status "resolved" }}{{ if $first.Annotations.escalated }}Escalated{{ else }}Resolved{{ end }}: {{ end }}{{ if gt (len $alerts) 1 }}{{ len $alerts }} alerts: {{ end }}{{ or $first.Annotations.summary $first.Labels.alertname }}'

@@ -2,9 +2,10 @@
 rule_files:
   - recording.rules.yml
   - alerts.rules.yml
+  - optional/incidents.rules.yml
 
 evaluation_interval: 15s
-group_eval_order: [muster-fleet, muster-problems, muster-heartbeats, muster-group, muster-heartbeats-slo, muster-clusters, muster-license, muster-backups, muster-audit, muster-notifications]
+group_eval_order: [muster-fleet, muster-problems, muster-heartbeats, muster-group, muster-heartbeats-slo, muster-clusters, muster-license, muster-backups, muster-audit, muster-notifications, muster-incidents]
 
 tests:
   - name: only the leader's numbers count
@@ -16,8 +17,8 @@ tests:
       # Until it becomes the leader, b lags.
       - {series: 'muster_clusters{job="muster",instance="a",state="lost",region="eu"}', values: 3x40}
       - {series: 'muster_clusters{job="muster",instance="b",state="lost",region="eu"}', values: 99x20 3x20}
-      - {series: 'muster_clusters_alerted{job="muster",instance="a",state="lost",region="eu"}', values: 0x40}
-      - {series: 'muster_clusters_alerted{job="muster",instance="b",state="lost",region="eu"}', values: 99x20 0x20}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnknown",severity="critical"}', values: 0x40}
+      - {series: 'muster_incidents{job="muster",instance="b",alert="MusterClusterUnknown",severity="critical"}', values: 99x20 0x20}
     promql_expr_test:
       - expr: muster:clusters
         eval_time: 3m
@@ -27,7 +28,7 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: 'muster:clusters{job="muster",state="lost",region="eu"}', value: 3}
-      - expr: count_over_time(ALERTS{alertname=~"MusterClusters.*"}[10m])
+      - expr: count_over_time(ALERTS{alertname="MusterIncidentsOpen"}[10m])
         eval_time: 10m
         exp_samples: []
 
@@ -38,42 +39,42 @@ tests:
       - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40 stale}
       - {series: 'muster_raft_is_leader{job="muster",instance="b"}', values: 0x44 1x75}
       - {series: 'muster_raft_has_leader{job="muster",instance="b"}', values: 1x40 0x3 1x75}
-      - series: 'muster_clusters_alerted{job="muster",instance="a",state="lost",region="eu",tier="production"}'
+      - series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnknown",severity="critical"}'
         values: 2x40 stale
-      - series: 'muster_clusters_alerted{job="muster",instance="b",state="lost",region="eu",tier="production"}'
+      - series: 'muster_incidents{job="muster",instance="b",alert="MusterClusterUnknown",severity="critical"}'
         values: 2x60 0x60
     promql_expr_test:
       # Always firing until the recovery.
-      - expr: count_over_time(ALERTS{alertname="MusterClustersLost",alertstate="firing"}[30m])
+      - expr: count_over_time(ALERTS{alertname="MusterIncidentsOpen",alertstate="firing"}[30m])
         eval_time: 30m
         exp_samples:
-          - labels: '{alertname="MusterClustersLost",alertstate="firing",job="muster",region="eu",replaceable="lost",severity="critical",state="lost",tier="production"}'
+          - labels: '{alertname="MusterIncidentsOpen",alertstate="firing",job="muster",alert="MusterClusterUnknown",severity="critical"}'
             value: 61
-      - expr: changes(ALERTS_FOR_STATE{alertname="MusterClustersLost"}[30m])
+      - expr: changes(ALERTS_FOR_STATE{alertname="MusterIncidentsOpen"}[30m])
         eval_time: 30m
         exp_samples:
-          - labels: '{alertname="MusterClustersLost",job="muster",region="eu",replaceable="lost",severity="critical",state="lost",tier="production"}'
+          - labels: '{alertname="MusterIncidentsOpen",job="muster",alert="MusterClusterUnknown",severity="critical"}'
             value: 0
     alert_rule_test:
-      - alertname: MusterClustersLost
+      - alertname: MusterIncidentsOpen
         eval_time: 10m30s
         exp_alerts:
-          - exp_labels: {job: muster, region: eu, tier: production, state: lost, severity: critical, replaceable: lost}
+          - exp_labels: {job: muster, alert: MusterClusterUnknown, severity: critical}
             exp_annotations:
-              summary: Production clusters are lost
-              description: 2 production clusters in eu have missed three or more heartbeats.
-              runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
+              summary: "MusterClusterUnknown: 2 open incidents"
+              description: Run `muster incident list` for the clusters and the causes.
+              runbook_url: https://git.example/muster/docs/runbooks.md#musterincidentsopen
 
   - name: an alert continues for 4 hours while no replica responds
     interval: 1m
     input_series:
       - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x10 stale}
-      - {series: 'muster_clusters_alerted{job="muster",instance="a",state="lost"}', values: 1x10 stale}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnknown",severity="critical"}', values: 1x10 stale}
     promql_expr_test:
-      - expr: count(ALERTS{alertname="MusterClustersLost",alertstate="firing"})
+      - expr: count(ALERTS{alertname="MusterIncidentsOpen",alertstate="firing"})
         eval_time: 4h
         exp_samples: [{value: 1}]
-      - {expr: 'ALERTS{alertname="MusterClustersLost"}', eval_time: 4h15m, exp_samples: []}
+      - {expr: 'ALERTS{alertname="MusterIncidentsOpen"}', eval_time: 4h15m, exp_samples: []}
 
   - name: a group without a quorum has one alert
     interval: 15s
@@ -89,7 +90,7 @@ tests:
       - expr: sort(ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples:
-          - {labels: 'ALERTS{alertname="MusterQuorumAtRisk",alertstate="firing",job="muster",replaceable="quorum",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterQuorumAtRisk",alertstate="firing",job="muster",severity="warning"}', value: 1}
       - expr: ALERTS{alertstate="firing"}
         eval_time: 6m
         exp_samples:
@@ -107,7 +108,7 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 7m
         exp_samples:
-          - {labels: 'ALERTS{alertname="MusterLinkBroken",alertstate="firing",job="muster",replaceable="link",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterLinkBroken",alertstate="firing",job="muster",severity="warning"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
 
   - name: a single replica is not at risk
@@ -147,47 +148,16 @@ tests:
           - {labels: '{kind="cluster"}', value: 1}
       - {expr: 'ALERTS{alertname="MusterIdConflict"}', eval_time: 80m, exp_samples: []}
 
-  - name: unprotected clusters have the severity of their incidents
-    interval: 1m
-    input_series:
-      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x20}
-      - series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnprotected",severity="critical"}'
-        values: 0x4 2x10 0x5
-    promql_expr_test:
-      - expr: count by (severity) (ALERTS{alertname="MusterClusterUnprotected",alertstate="firing"})
-        eval_time: 10m
-        exp_samples: [{labels: '{severity="critical"}', value: 1}]
-      - {expr: 'ALERTS{alertname="MusterClusterUnprotected"}', eval_time: 18m, exp_samples: []}
-
-  - name: a dead bucket fires a rule that names it, and the rules for its state
+  - name: a dead bucket fires only the optional rule
     interval: 1m
     input_series:
       - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40}
       - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x40}
-      - {series: 'muster_clusters_alerted{job="muster",instance="a",state="lost",tier="production"}', values: 1x19 2x20}
-      - series: 'muster_clusters_down{job="muster",instance="a",state="lost",tier="production",component="object store",severity="critical"}'
-        values: 1x40
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterDown",severity="critical"}', values: 1x40}
     promql_expr_test:
-      - expr: count by (alertname, severity, component) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, severity) (ALERTS)
         eval_time: 15m
-        exp_samples:
-          - {labels: '{alertname="MusterClustersDown",severity="critical",component="object store"}', value: 1}
-          - {labels: '{alertname="MusterClustersLost",severity="critical"}', value: 1}
-          - {labels: '{alertname="MusterClustersMissing",severity="warning"}', value: 1}
-
-  - name: a disruption has the severity of its incident
-    interval: 1m
-    input_series:
-      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x10}
-      - {series: 'muster_region_disrupted{job="muster",instance="a",region="lab"}', values: 1x10}
-      - {series: 'muster_region_disrupted{job="muster",instance="a",region="eu"}', values: 1x10}
-      - {series: 'muster_disruptions{job="muster",instance="a",scope="region",region="lab",severity="warning"}', values: 1x10}
-    promql_expr_test:
-      - expr: count by (region, severity) (ALERTS{alertname="MusterRegionDisrupted",alertstate="firing"})
-        eval_time: 1m
-        exp_samples:
-          - {labels: '{region="lab",severity="warning"}', value: 1}
-          - {labels: '{region="eu",severity="critical"}', value: 1}
+        exp_samples: [{labels: '{alertname="MusterIncidentsOpen",severity="critical"}', value: 1}]
 
   - name: a transfer and a rolling restart are no flapping, but as many elections are
     interval: 1m

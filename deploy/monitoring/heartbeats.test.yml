@@ -52,8 +52,8 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 90m
         exp_samples:
-          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d20",replaceable="license_info",severity="info"}', value: 1}
-          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d10",replaceable="license_warning",severity="warning"}', value: 1}
-          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d2",replaceable="license_critical",severity="critical"}', value: 1}
-          - labels: 'ALERTS{alertname="MusterLicenseExpired",alertstate="firing",job="old",replaceable="license_grace",severity="critical",state="grace"}'
+          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d20",severity="info"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d10",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterLicenseExpiring",alertstate="firing",job="d2",severity="critical"}', value: 1}
+          - labels: 'ALERTS{alertname="MusterLicenseExpired",alertstate="firing",job="old",severity="critical",state="grace"}'
             value: 1

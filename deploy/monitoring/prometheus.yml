@@ -7,6 +7,8 @@ global:
 rule_files:
   - recording.rules.yml
   - alerts.rules.yml
+  # Only if Muster has no receiver for the incidents of clusters:
+  # - optional/incidents.rules.yml
 
 scrape_configs:
   # One job for each group of replicas: the rules aggregate by `job`.

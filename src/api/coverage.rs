@@ -51,7 +51,7 @@ pub(crate) fn receiver_gaps(state: &State, receiver: &ReceiverRecord) -> Vec<Str
 
     if clusters(state).any(|(id, cluster)| route.selects(id, cluster, Severity::Critical)) {
         gaps.push(format!(
-            "{subject} matches no cluster: it gets only critical incidents, and none of its clusters has the tier production"
+            "{subject} matches no cluster: it gets only critical incidents, and none of its clusters is in production"
         ));
     } else if !settings.selector.is_empty() || !settings.regions.is_empty() {
         gaps.push(no_match(&subject, &settings.selector, &settings.regions));
@@ -102,29 +102,10 @@ fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {
     unknown.take(UNKNOWN_IDS_MAX).map(sentence).collect()
 }
 
-/// Names those of the wanted clusters that have no tier.
-pub(crate) fn tier_gap(
-    state: &State,
-    is_wanted: impl Fn(&str, &Cluster) -> bool,
-) -> Option<String> {
-    let found =
-        clusters(state).filter(|(id, cluster)| cluster.tier().is_empty() && is_wanted(id, cluster));
-    let ids: Vec<String> = found.map(|(id, _)| id.to_owned()).collect();
-    tier_warning(&ids)
-}
-
-pub(crate) fn tier_warning(ids: &[String]) -> Option<String> {
-    if ids.is_empty() {
-        return None;
-    }
-    let clusters = clusters_text(saturating_cast::<u64>(ids.len()), ids, 0);
-    Some(format!("without a tier, an outage is never critical and so never pages, for {clusters}"))
-}
-
 pub(crate) fn all_gaps(state: &State) -> impl Iterator<Item = String> {
     let of_receivers = state.receivers().iter().flat_map(|it| receiver_gaps(state, it));
     let of_policies = state.management().policies().iter().flat_map(|it| policy_gaps(state, it));
-    of_receivers.chain(tier_gap(state, |_, _| true)).chain(of_policies)
+    of_receivers.chain(of_policies)
 }
 
 /// The gaps of everything that a change with these `effects` touches, and the restrictions that it drops.
@@ -134,11 +115,9 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
     };
     let mut warnings = Vec::new();
 
-    let mut changed_routes = Vec::new();
     for new in after.receivers().iter() {
         let old = before.receivers().get(name_of(new));
         if old.is_none_or(|old| old.settings != new.settings) {
-            changed_routes.extend(Route::of(new));
             warnings.extend(old.and_then(|old| dropped_by_receiver(old, new)));
         } else if !has_effect(&[EffectKind::RoutingEnds], name_of(new)) {
             continue;
@@ -165,14 +144,6 @@ pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effec
         }
     }
 
-    if !changed_routes.is_empty() {
-        let is_left_out = |id: &str, cluster: &Cluster| {
-            changed_routes.iter().any(|it| {
-                it.selects(id, cluster, Severity::Critical) && !it.gets_loss_of(id, cluster)
-            })
-        };
-        warnings.extend(tier_gap(after, is_left_out));
-    }
     warnings
 }
 

@@ -6,20 +6,17 @@ use muster_log::{IncidentKind, Severity};
 use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
-use muster_state::fleet::health::timeline::Liveness;
 use muster_state::fleet::silence::Silence;
 use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::CLUSTER_KINDS;
 use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
-use muster_system::saturating_cast;
-use muster_views::effects::{EffectSum, clusters_text};
+use muster_views::effects::EffectSum;
 use muster_views::similar::region_in_other_case;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::coverage::tier_warning;
 use crate::role_effects::ClusterRoles;
 
 pub(crate) struct Comparison<'a> {
@@ -31,10 +28,6 @@ pub(crate) struct Comparison<'a> {
     /// Both the earlier and the later version of each policy that has changed.
     changed_policies: Vec<&'a Policy>,
     receivers: Vec<Routes<'a>>,
-    /// The clusters whose current outage becomes a maintenance.
-    excused_outages: Vec<String>,
-    /// The clusters that are new without a tier, or lose theirs.
-    without_tier: Vec<String>,
     /// The regions that gain a cluster.
     entered_regions: BTreeSet<String>,
     sum: EffectSum,
@@ -101,8 +94,6 @@ impl<'a> Comparison<'a> {
             changed_silences,
             changed_policies,
             receivers: Vec::new(),
-            excused_outages: Vec::new(),
-            without_tier: Vec::new(),
             entered_regions: BTreeSet::new(),
             sum: EffectSum::default(),
             digest: Sha256::new(),
@@ -120,17 +111,10 @@ impl<'a> Comparison<'a> {
 
     pub(crate) fn into_effects(mut self) -> Effects {
         self.digest_replaced();
-        let mut warnings = Vec::from_iter(tier_warning(&self.without_tier));
+        let mut warnings = Vec::new();
         for region in &self.entered_regions {
             let groups = self.after.state.fleet().counts().groups();
             warnings.extend(region_in_other_case(region, groups.map(|(region, ..)| region)));
-        }
-        if !self.excused_outages.is_empty() {
-            let total = saturating_cast::<u64>(self.excused_outages.len());
-            warnings.push(format!(
-                "the rest of the current outage will count as maintenance, and not as downtime, for {}",
-                clusters_text(total, &self.excused_outages, 0)
-            ));
         }
         Effects { digest: self.digest.finalize().to_vec(), warnings, ..self.sum.into_effects() }
     }
@@ -177,7 +161,9 @@ impl<'a> Comparison<'a> {
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(id, old, new));
         }
-        self.note_warnings(&change);
+        if old.is_none_or(|old| old.region() != new.region()) {
+            self.entered_regions.insert(new.region().to_owned());
+        }
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));
         }
@@ -187,24 +173,6 @@ impl<'a> Comparison<'a> {
         }
         for effect in effects.into_iter().chain(incidents) {
             self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
-        }
-    }
-
-    /// Collects what the warnings of the plan say about all clusters together.
-    fn note_warnings(&mut self, change: &ClusterChange<'_>) {
-        let ClusterChange { id, old, new, is_changed } = *change;
-        let after = self.after.state;
-        if (is_changed || !self.changed_silences.is_empty())
-            && old.is_some_and(|old| self.before.has_unplanned_outage(old))
-            && after.evaluator().maintenance_end(new, after.time()).is_some()
-        {
-            self.excused_outages.push(id.to_owned());
-        }
-        if new.tier().is_empty() && old.is_none_or(|old| !old.tier().is_empty()) {
-            self.without_tier.push(id.to_owned());
-        }
-        if old.is_none_or(|old| old.region() != new.region()) {
-            self.entered_regions.insert(new.region().to_owned());
         }
     }
 
@@ -317,14 +285,6 @@ impl Side<'_> {
     fn immediate_silences(&self, cluster: &Cluster) -> impl Iterator<Item = Silence> + use<> {
         let all = self.state.evaluator().immediate_silences(cluster, self.state.time());
         all.into_iter().filter(|it| !it.is_muted_attribute())
-    }
-
-    /// Whether the cluster is down or silent, and that lowers its availability.
-    fn has_unplanned_outage(&self, cluster: &Cluster) -> bool {
-        let evaluator = self.state.evaluator();
-        let now = self.state.time();
-        matches!(evaluator.liveness(cluster, now), Liveness::Down(_) | Liveness::Absent)
-            && evaluator.maintenance_end(cluster, now).is_none()
     }
 
     fn coverage(&self, silence: &str, id: &str, cluster: &Cluster) -> Coverage {

@@ -16,9 +16,7 @@ use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
 use muster_views::cluster::Cluster;
 use muster_views::condition::{LIVENESSES, count_where};
-use muster_views::fleet::{
-    STATES, liveness_name, silenced_clusters, state_name, subtract_own_registration,
-};
+use muster_views::fleet::{STATES, liveness_name, silenced_clusters, state_name};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
 use muster_views::incident::{IncidentList, Topic};
 use muster_views::upgrade::PendingUpgrade;
@@ -306,10 +304,8 @@ fn counts_by_liveness(fleet: &SummaryResponse) -> [(u64, String); 3] {
 
 fn fleet_text(fleet: &SummaryResponse) -> String {
     let silenced = silenced_clusters(fleet);
-    let mut fleet = fleet.clone();
-    subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
 
-    let parts: Vec<String> = counts_by_liveness(&fleet)
+    let parts: Vec<String> = counts_by_liveness(fleet)
         .into_iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, state)| format!("{count} {state}"))
@@ -523,9 +519,9 @@ mod tests {
         let mut incidents =
             muster_proto::v1::ListIncidentsResponse { time: Some(NOW), ..Default::default() };
         for (id, severity, alert, subject, total) in [
-            (7, "critical", "MusterClusterLost", "payroll", 1),
+            (7, "critical", "MusterClusterUnknown", "payroll", 1),
             (8, "warning", "MusterNotificationsFailing", "pager", 1),
-            (0, "warning", "MusterClusterLost", "lab", 2),
+            (0, "warning", "MusterClusterUnknown", "lab", 2),
         ] {
             incidents.incidents.push(FleetIncident {
                 id,

@@ -576,8 +576,8 @@ settings! {
         "heartbeat-grace",
         "DURATION",
         "1m",
-        "Minimum time without a heartbeat before a cluster is LATE. MISSING takes at least 3 \
-         times as long, and LOST at least 10 times.",
+        "Minimum time without a heartbeat before a cluster is unknown. A warning takes at least 3 \
+         times as long, and a page at least 10 times.",
     ),
     SHUTDOWN_WAIT = single(
         "shutdown-wait",

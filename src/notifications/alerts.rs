@@ -1,5 +1,5 @@
-//! Incidents as alerts of Alertmanager's API v2. The opening and each escalation are alerts of their
-//! own, which all stay active until the incident is resolved: getting worse never ends an alert.
+//! Incidents as alerts of Alertmanager's API v2. The severity is a label, so an outage that gets
+//! more severe replaces its alert. Any other escalation is a further alert, until the incident is resolved.
 //! Alertmanager notifies only about an alert with new labels, so each relapse is a further alert too.
 //!
 //! At feature level 2, the state stores no incidents. They are then derived from the current problems
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use muster_base::runtime::clock;
 use muster_log::{IncidentKind, Severity};
-use muster_state::events::{Event, severity_name};
+use muster_state::events::{Event, kind_name, severity_name};
 use muster_state::incidents::ReceiverSet;
 use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::monitoring::sentences::event_sentence;
@@ -72,15 +72,18 @@ pub fn of(
 
         // Events have log time, which may be ahead of the wall clock.
         let start = event.time.min(now);
-        let end = match incident.resolution() {
+        let replacement = replacement(incident, event);
+        let end = match replacement.or(incident.resolution()) {
             Some(end) => end.time.clamp(start, now),
             None => now + if gets_resolution { VALIDITY } else { SHORT_VALIDITY },
         };
         // A relapse may have another cause.
         let described = if update.relapses > 0 { incident.current_problem() } else { event };
+        let mut annotations = annotations(incident, described, origin, state.time().max(now));
+        annotations.extend(replacement.map(|it| ("escalated", event_sentence(it))));
         let alert = json!({
             "labels": labels,
-            "annotations": annotations(incident, described, origin, state.time().max(now)),
+            "annotations": annotations,
             "startsAt": clock::rfc3339(start.as_micros()),
             "endsAt": clock::rfc3339(end.as_micros()),
         });
@@ -89,6 +92,15 @@ pub fn of(
     let with_relapses = starts
         .flat_map(|update| (0..=update.relapses.min(RELAPSES_MAX)).map(move |it| (update, it)));
     with_relapses.map(alert).collect()
+}
+
+/// The more severe event whose alert replaces that of `event`.
+fn replacement<'a>(incident: &'a Incident, event: &Event) -> Option<&'a Event> {
+    if !incident.has_single_alert {
+        return None;
+    }
+    let mut starts = incident.updates.iter().filter(|it| it.is_start()).map(|it| &it.event);
+    starts.find(|start| start.severity > event.severity)
 }
 
 /// The alert that `muster receiver test` sends.
@@ -112,8 +124,16 @@ fn labels(name: &str, severity: Severity, origin: &Origin) -> Labels {
     labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
+fn alert_name(incident: &Incident, event: &Event) -> String {
+    // Alertmanager already has the alerts of an outage from before the upgrade, under these names.
+    if incident.kind == IncidentKind::ClusterUnheard && !incident.has_single_alert {
+        return format!("Muster{}", kind_name(event.kind()));
+    }
+    ProblemDescription::of_event(event).alert.to_owned()
+}
+
 fn incident_labels(incident: &Incident, event: &Event, origin: &Origin) -> Labels {
-    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity, origin);
+    let mut labels = labels(&alert_name(incident, event), event.severity, origin);
     let is_region =
         [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected].contains(&incident.kind);
     if !is_region {
@@ -164,7 +184,32 @@ fn non_empty(text: String) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use muster_state::events::{Outage, OutageStage};
+
     use super::*;
+
+    #[test]
+    fn an_outage_has_one_active_alert_unless_it_began_before_the_upgrade() {
+        let receiver =
+            ReceiverSet::of(&muster_log::ReceiverRecord { slot: 1, ..Default::default() });
+        let mut incident = crate::samples::incident(1, "a");
+        incident.updates[0].addressed = receiver;
+        incident.updates[0].event.severity = Severity::Critical;
+        let mut warning = incident.updates[0].clone();
+        warning.event.severity = Severity::Warning;
+        warning.event.details = Outage::at(OutageStage::Missing).into();
+        incident.updates.insert(0, warning);
+
+        let now = LogTime::from_seconds(9000);
+        let active = |incident: &Incident| {
+            let mut alerts = of(incident, receiver, &State::default(), &Origin::default(), now);
+            alerts.retain(|it| it["endsAt"] == clock::rfc3339((now + VALIDITY).as_micros()));
+            alerts.iter().map(|it| it["labels"]["alertname"].clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(active(&incident), ["MusterClusterUnknown"]);
+        incident.has_single_alert = false;
+        assert_eq!(active(&incident), ["MusterClusterMissing", "MusterClusterLost"]);
+    }
 
     #[test]
     fn each_relapse_is_a_further_alert_of_the_same_page() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use muster_base::runtime::clock;
 use muster_log::IncidentChange;
 use muster_state::LogTime;
-use muster_state::events::{event_id, kind_name, severity_name};
+use muster_state::events::{event_id, severity_name};
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_types::component::Component;
@@ -38,7 +38,7 @@ impl CloudEvent {
     pub(crate) fn of(notices: &[Notice], origin: &Origin) -> Option<CloudEvent> {
         let first = notices.first()?;
         let event = first.event();
-        let kind = format!("muster.{}", kind_name(event.kind()));
+        let kind = format!("muster.{}", event.type_name());
         if notices.len() == 1 {
             return Some(CloudEvent::new(
                 event_id(event),
@@ -249,7 +249,7 @@ mod tests {
             ("specversion", "1.0"),
             ("id", sent.id.as_str()),
             ("source", "/muster/"),
-            ("type", "muster.ClusterLost"),
+            ("type", "muster.ClusterUnknown"),
             ("subject", "payroll"),
             ("time", "2016-07-30T22:36:16.385Z"),
         ] {

@@ -188,7 +188,7 @@ impl Dispatcher {
 
         let pack = |chains: &[Chain], event_packing: EventPacking| match kind {
             ReceiverKind::Webhook => packing::events(chains, event_packing),
-            ReceiverKind::Pagerduty => pages::pack(chains, state.incidents(), recipient),
+            ReceiverKind::Pagerduty => pages::pack(chains, state, recipient),
             ReceiverKind::Alertmanager => Vec::from_iter(packing::alerts(chains)),
             ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {
                 Vec::from_iter(packing::digest(chains))

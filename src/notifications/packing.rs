@@ -94,7 +94,7 @@ pub(super) fn events(chains: &[Chain], packing: EventPacking) -> Vec<Delivery> {
         let is_combined = packing == EventPacking::Combined && event.cluster().is_some();
         // Sequence numbers are unique, so an event with its number in the key stays alone.
         let sequence = if is_combined { 0 } else { event.sequence };
-        (event.kind(), event.severity, sequence)
+        (event.type_name(), event.severity, sequence)
     });
 
     groups

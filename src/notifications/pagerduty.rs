@@ -94,7 +94,7 @@ fn payload(notices: &[Notice], group_name: &str, origin: &Origin) -> Option<Valu
         "severity": severity_name(severity),
         "timestamp": clock::rfc3339(event.time.as_micros()),
         "group": group_name,
-        "class": ProblemDescription::of(event.kind()).alert,
+        "class": ProblemDescription::of_event(event).alert,
         "custom_details": {"count": notices.len(), "details": details, "all": lists},
     }))
 }

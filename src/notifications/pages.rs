@@ -8,16 +8,19 @@
 //! resolved when none is left. People also resolve pages at the pager, where a trigger then opens a new
 //! one. So only a start or a relapse sends a trigger, and a recovery never does.
 //!
+//! A trigger that has waited until its problem is over is dropped. The resolution is still sent,
+//! because an attempt without a response may have reached the pager.
+//!
 //! A [`Notice`] is here one update of an incident, and a [`Chain`] has the waiting notices about one
 //! subject, such as a cluster. A [`Delivery`] *covers* the notices that wait no longer after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::IncidentChange;
-use muster_state::LogTime;
+use muster_log::{IncidentChange, IncidentKind};
 use muster_state::incidents::IncidentUpdate;
 use muster_state::incidents::{Incidents, Recipient};
+use muster_state::{LogTime, State};
 
 use super::backlog::Chain;
 use super::message::{Message, Notice, PageAction};
@@ -50,20 +53,25 @@ pub(super) fn is_grouping(
 }
 
 /// Packs the first notice of each chain. A delivery has no message if no page has to change.
-pub(super) fn pack(chains: &[Chain], incidents: &Incidents, pager: Recipient) -> Vec<Delivery> {
+pub(super) fn pack(chains: &[Chain], state: &State, pager: Recipient) -> Vec<Delivery> {
     let groups = group_first_notices(chains, |notice| PageEffect {
         action: action(notice),
         keys: page_keys(notice, pager),
     });
     let all_keys: BTreeSet<&str> =
         groups.iter().flat_map(|group| &group.key.keys).map(String::as_str).collect();
-    let members = members_by_page(incidents, pager, &all_keys);
+    let members = members_by_page(state.incidents(), pager, &all_keys);
 
     let mut deliveries = Vec::new();
     let mut updated_pages = BTreeSet::new();
     for group in &groups {
         let PageEffect { action, keys } = &group.key;
-        let notices = group.notices();
+        let mut notices = group.notices();
+        notices.retain(|notice| !is_obsolete_trigger(notice, state));
+        if notices.is_empty() {
+            deliveries.push(Delivery::new(Vec::new(), group.covers.clone()));
+            continue;
+        }
 
         let mut messages = Vec::new();
         for key in keys {
@@ -80,6 +88,18 @@ pub(super) fn pack(chains: &[Chain], incidents: &Incidents, pager: Recipient) ->
         deliveries.push(Delivery::new(messages, group.covers.clone()));
     }
     deliveries
+}
+
+/// Whether the notice would wake somebody for a problem that is over.
+fn is_obsolete_trigger(notice: &Notice, state: &State) -> bool {
+    let Some(incident) = notice.incident().filter(|_| notice.is_start()) else { return false };
+
+    // The incident of a cluster that works again triggers anew at a relapse. A punctual trigger is
+    // still sent, so that chance does not decide whether a crash loop pages.
+    let works_again =
+        incident.kind == IncidentKind::ClusterUnheard && incident.calm_since.is_some();
+    let is_late = state.time() - notice.event().time > state.monitoring().grace();
+    !incident.is_open() || (works_again && is_late)
 }
 
 /// The messages that apply `notices` to one page, without hiding any of its open incidents.

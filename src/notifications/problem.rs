@@ -17,7 +17,7 @@ use crate::summary::Summary;
 pub struct ProblemDescription {
     /// The name of its alert, and of its section in the runbooks.
     pub alert: &'static str,
-    /// The short name in headings, such as `lost`.
+    /// The short name in headings, such as `unknown`.
     pub title: &'static str,
     /// What to do. The text is fixed, so it contains no input of users.
     pub advice: &'static str,
@@ -65,10 +65,10 @@ const RESTORED_VOLUMES: Runbook = Runbook("Restored volumes");
 #[rustfmt::skip]
 const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::ClusterDown, "MusterClusterDown", "down", CHECK_PACHD),
-    (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
-    (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
-    (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
-    (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster directly, and repair the Muster replicas that it connects to."),
+    (Kind::ClusterMissing, "MusterClusterUnknown", "unknown", CHECK_CLUSTER),
+    (Kind::ClusterLost, "MusterClusterUnknown", "unknown", CHECK_CLUSTER),
+    (Kind::ClusterSilent, "MusterClusterUnknown", "unknown", "Finish the installation of the cluster, or delete its registration."),
+    (Kind::ClusterUnobserved, "MusterClusterUnknown", "unknown", "Check the cluster directly, and repair the Muster replicas that it connects to."),
     (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Read the causes in the events of the cluster. If it was only silent, check its network and its expected interval."),
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If pachd is not restarting repeatedly, set the expected heartbeat \
          interval with muster cluster update --interval."),
@@ -106,11 +106,12 @@ impl ProblemDescription {
         ProblemDescription { alert, title, advice, runbook }
     }
 
-    /// As [`ProblemDescription::of`], with the title and the advice for the component that has failed.
+    /// As [`ProblemDescription::of`], with the alert, the title and the advice for the component that has failed.
     pub fn of_event(event: &Event) -> ProblemDescription {
-        let problem = ProblemDescription::of(event.kind());
-        let Some(component) = failed_component(event) else { return problem };
-        ProblemDescription { alert: problem.alert, ..ProblemDescription::of_component(component) }
+        match failed_component(event) {
+            Some(component) => ProblemDescription::of_component(component),
+            None => ProblemDescription::of(event.kind()),
+        }
     }
 
     /// The problem of a cluster whose heartbeats are missing.
@@ -163,7 +164,7 @@ impl ProblemDescription {
     pub fn of_incident(incident: &Incident) -> ProblemDescription {
         let event = incident.current_problem();
         // The alert changes only when receivers are notified.
-        let alert = ProblemDescription::of(incident.problem().kind()).alert;
+        let alert = ProblemDescription::of_event(incident.problem()).alert;
         let problem = ProblemDescription { alert, ..ProblemDescription::of_event(event) };
         let with = |advice, runbook| ProblemDescription { advice, runbook, ..problem };
 
@@ -257,7 +258,7 @@ impl ProblemDescription {
     /// Describes an update of the incident as of its own time. An acknowledgement or an end names the
     /// incident's title.
     pub fn update_sentence(incident: &Incident, event: &Event) -> String {
-        sentences::update_sentence(event, &Summary::title_for_people(incident))
+        sentences::update_sentence(event, &Summary::of(incident).title)
     }
 
     /// What to do about an incident, with the command that shows more.
@@ -278,14 +279,6 @@ fn cluster_works_again(incident: &Incident) -> bool {
 /// The component that an event about an outage blames.
 pub(crate) fn failed_component(event: &Event) -> Option<Component> {
     event.details.outage()?.failed_component()
-}
-
-/// People read about the liveness of a cluster. The titles in fields for programs name its state.
-pub fn title_for_people(title: &str) -> &str {
-    match title {
-        "missing" | "lost" | "unobserved" => "unknown",
-        other => other,
-    }
 }
 
 #[cfg(test)]

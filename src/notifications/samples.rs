@@ -71,6 +71,7 @@ pub(super) fn incident(id: u64, subject: &str) -> Incident {
         address: "grpc://pachd.example:30650".to_owned(),
         labels: vec![Label { key: "team".to_owned(), value: "data".to_owned() }],
         last_seen: Some(LogTime::from_seconds(60)),
+        has_single_alert: true,
         updates: vec![IncidentUpdate::new(IncidentChange::Opened, event)],
         ..Incident::default()
     }

@@ -5,7 +5,7 @@ use muster_replica::health::{Concern, RecordedProblem};
 use muster_state::events::{Certificate, Details, Event};
 use muster_state::incidents::Incident;
 
-use crate::problem::{ProblemDescription, title_for_people};
+use crate::problem::ProblemDescription;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -25,15 +25,6 @@ pub enum About {
 }
 
 impl Summary {
-    /// As [`Summary::title`], which programs read too, but it calls a silent cluster unknown.
-    pub fn title_for_people(incident: &Incident) -> String {
-        if !incident.is_about_cluster() {
-            return Summary::of(incident).title;
-        }
-        let problem = ProblemDescription::of_event(incident.current_problem());
-        format!("{}: {}", incident.subject, title_for_people(problem.title))
-    }
-
     pub fn of(incident: &Incident) -> Summary {
         let event = incident.current_problem();
         if incident.is_about_cluster() {

@@ -10,7 +10,7 @@ use std::fmt;
 use muster_base::runtime::clock;
 use muster_log::{FleetEventKind, IncidentChange, IncidentKind};
 use muster_state::LogTime;
-use muster_state::events::{Details, Event, kind_name, severity_name};
+use muster_state::events::{Details, Event, severity_name};
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
@@ -21,7 +21,6 @@ use super::origin::Origin;
 use super::problem::ProblemDescription;
 use super::sizes::{clip, join, space_if_control};
 use super::summary::Summary;
-use crate::problem::title_for_people;
 
 /// The most notices that a message shows in full.
 pub(super) const DETAILS_MAX: usize = 5;
@@ -282,13 +281,13 @@ fn tag(notice: &Notice) -> &'static str {
 }
 
 fn problem_title(notice: &Notice) -> String {
-    let Some(incident) = notice.incident() else { return kind_name(notice.event().kind()) };
+    let Some(incident) = notice.incident() else { return notice.event().type_name() };
     let title = if has_own_heading(notice) {
         shorten(&Summary::of(incident).title)
     } else if notice.is_start() {
-        title_for_people(ProblemDescription::of_event(notice.event()).title).to_owned()
+        ProblemDescription::of_event(notice.event()).title.to_owned()
     } else {
-        title_for_people(ProblemDescription::of_event(incident.current_problem()).title).to_owned()
+        ProblemDescription::of_event(incident.current_problem()).title.to_owned()
     };
 
     let is_acknowledged = notice.is_start() && incident.acknowledgement().is_some();

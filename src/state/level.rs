@@ -209,6 +209,16 @@ pub enum Feature {
     LockConfirmations,
     /// Every deleted cluster is kept, with the digests of its secrets.
     EndedRegistrations,
+    /// A cluster without a tier is in production, and only production makes a disconnected region page.
+    DefaultTier,
+    /// An outage that began before a maintenance stays downtime, and a long outage keeps its start.
+    LastingOutages,
+    /// A silence with a name can lack an end.
+    PermanentSilences,
+    /// An outage has one alert, and notifies again only if it gets more severe or has a new cause.
+    SingleAlerts,
+    /// A stall of the group excuses heartbeats, also if it is too short for an election.
+    ExcusedStalls,
     /// A policy or a planned silence stores whether a file has declared it.
     DeclaredEntries,
     /// Events and audit records call a silence a silence, and have durations without zeros.
@@ -295,6 +305,11 @@ impl Feature {
             | Self::LockConfirmations
             | Self::DeclaredEntries
             | Self::EndedRegistrations
+            | Self::DefaultTier
+            | Self::LastingOutages
+            | Self::PermanentSilences
+            | Self::SingleAlerts
+            | Self::ExcusedStalls
             | Self::PlainRecords
             | Self::AuditBlocks => 12,
         }

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use muster_proto::v1::{ClusterReport, ReportResponse};
+use muster_proto::v1::{ClusterDowntime, ClusterReport, ReportResponse};
 use muster_text::{csv, parse_time};
 use prost_types::{Duration, Timestamp};
 
-use crate::fleet::{rfc3339, state_name};
+use crate::fleet::{liveness_name, rfc3339, state_name};
 
 /// The calendar month `2030-01` in UTC.
 pub fn parse_month(text: &str) -> Result<Range<Timestamp>, &'static str> {
@@ -25,6 +25,40 @@ pub fn milliseconds(duration: Option<Duration>) -> Option<u64> {
 /// The state of the cluster now, or `DELETED`.
 pub fn report_state(cluster: &ClusterReport) -> &'static str {
     if cluster.deleted_at.is_some() { "DELETED" } else { state_name(cluster.state()) }
+}
+
+/// Whether the cluster is up, down or unknown now, or `deleted`.
+pub fn report_liveness(cluster: &ClusterReport) -> &'static str {
+    if cluster.deleted_at.is_some() { "deleted" } else { liveness_name(cluster.liveness()) }
+}
+
+/// The downtimes of a cluster, oldest first. Those that directly follow each other are one outage
+/// with several causes, as in its availability.
+pub fn outages(cluster: &ClusterReport) -> Vec<ClusterDowntime> {
+    let mut outages: Vec<ClusterDowntime> = Vec::new();
+    for next in &cluster.downtimes {
+        let earlier =
+            outages.last_mut().filter(|it| it.end == next.start && it.planned == next.planned);
+        let Some(outage) = earlier else {
+            outages.push(next.clone());
+            continue;
+        };
+        outage.end = next.end;
+        if !outage.cause.contains(&next.cause) {
+            outage.cause.extend(["; then ", &next.cause]);
+        }
+        if outage.component.is_empty() {
+            outage.component.clone_from(&next.component);
+        }
+    }
+
+    // The first periods of a long outage are only in the totals of their days.
+    if let [only] = outages.as_mut_slice()
+        && only.end.is_none()
+    {
+        only.start = cluster.outage_start.or(only.start);
+    }
+    outages
 }
 
 /// The end of the time that the figures of a cluster cover, in a report that ends at `until`.
@@ -94,6 +128,31 @@ fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outage_with_changing_causes_is_one_outage() {
+        let at = |seconds| Timestamp { seconds, nanos: 0 };
+        let period = |start, end: Option<i64>, cause: &str| ClusterDowntime {
+            start: Some(at(start)),
+            end: end.map(at),
+            cause: cause.to_owned(),
+            ..ClusterDowntime::default()
+        };
+        let downtimes = vec![
+            period(1, Some(2), "etcd"),
+            period(2, Some(3), "database"),
+            period(5, None, "etcd"),
+        ];
+        let mut cluster = ClusterReport { downtimes, ..ClusterReport::default() };
+        assert_eq!(
+            outages(&cluster),
+            [period(1, Some(3), "etcd; then database"), period(5, None, "etcd")]
+        );
+
+        cluster.downtimes.drain(..2);
+        cluster.outage_start = Some(at(4));
+        assert_eq!(outages(&cluster), [period(4, None, "etcd")]);
+    }
 
     #[test]
     fn a_month_ends_where_the_next_one_starts() {

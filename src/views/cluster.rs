@@ -187,7 +187,6 @@ pub enum SilenceEnd {
 pub enum Flag {
     Unprotected,
     WrongSecret,
-    Unobserved,
     Restarting,
     ProbeWarning,
     Flapping,
@@ -205,7 +204,6 @@ impl Flag {
         match self {
             Flag::Unprotected => "unprotected",
             Flag::WrongSecret => "sends a wrong secret",
-            Flag::Unobserved => "unobserved",
             Flag::Restarting => "restarting",
             Flag::ProbeWarning => "probe warning",
             Flag::Flapping => "flapping",
@@ -251,7 +249,6 @@ impl Cluster {
         let flags = [
             (Flag::Unprotected, has(is_unprotected)),
             (Flag::WrongSecret, self.secret_rejected),
-            (Flag::Unobserved, self.unobserved),
             (Flag::Restarting, self.restarting),
             (Flag::ProbeWarning, has_warning),
             (Flag::Flapping, self.flapping),

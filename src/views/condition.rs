@@ -2,7 +2,6 @@
 
 use muster_log::FleetEventKind;
 use muster_notifications::problem::ProblemDescription;
-pub use muster_notifications::problem::title_for_people;
 use muster_proto::v1::{ClusterState, DescribeResponse, Liveness, LivenessCount};
 use muster_text::format_duration;
 use muster_types::component::Component;
@@ -143,11 +142,7 @@ pub fn notification_text(cluster: &Cluster, described: &DescribeResponse) -> Str
         return String::new();
     }
     let severity = Severity::from(described.outage_severity.as_str());
-    let incident = match severity {
-        Severity::Critical => "a critical incident",
-        _ if cluster.tier.is_empty() => "only a warning, because the cluster has no tier",
-        _ => "a warning",
-    };
+    let incident = if severity == Severity::Critical { "a critical incident" } else { "a warning" };
     let receivers = match described.outage_receivers.as_slice() {
         [] => "nobody".to_owned(),
         names => names.join(", "),

@@ -129,7 +129,7 @@ fn line(effect: &Effect) -> String {
         EffectKind::NewerPoliciesStay => "Until the restored policies are confirmed, an agent with newer ones changes no roles in".to_owned(),
         EffectKind::RoutingBegins => format!("Receiver {name} gets the {incidents} of"),
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
-        EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
+        EffectKind::IncidentsBegin => format!("If the problem lasts, new {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end although the problem persists, for"),
         EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was granted manually (to revoke it, first \
              set policy {name} with --take-over), in"),

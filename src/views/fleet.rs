@@ -1,7 +1,7 @@
 //! The fleet's states, totals and events as text, the same in the command line and in the console.
 
 use muster_proto::v1::{
-    ClusterCount, ClusterState, FleetEvent, IntervalSource, Liveness, ProbeOutcome, SummaryResponse,
+    ClusterState, FleetEvent, IntervalSource, Liveness, ProbeOutcome, SummaryResponse,
 };
 use muster_text::csv;
 use prost_types::Timestamp;
@@ -18,33 +18,12 @@ pub const STATES: [ClusterState; 6] = [
 
 /// The clusters that a silence covers.
 pub fn silenced_clusters(summary: &SummaryResponse) -> u64 {
-    summary.silenced_clusters.unwrap_or_default().min(cluster_total(summary))
-}
-
-/// Without Muster's own registration.
-pub fn cluster_total(summary: &SummaryResponse) -> u64 {
-    summary.total.saturating_sub(u64::from(summary.own_registration.is_some()))
+    summary.silenced_clusters.unwrap_or_default().min(summary.total)
 }
 
 /// Such as `2 of 12 clusters are silenced`.
 pub fn silenced_text(summary: &SummaryResponse) -> String {
-    format!("{} of {} clusters are silenced", silenced_clusters(summary), cluster_total(summary))
-}
-
-/// Muster registers itself for its license, but is not a cluster to its users. So counts for people omit it.
-pub fn subtract_own_registration(
-    own: Option<&ClusterCount>,
-    total: &mut u64,
-    counts: &mut Vec<ClusterCount>,
-) {
-    let Some(own) = own else { return };
-    *total = total.saturating_sub(1);
-    for part in counts.iter_mut() {
-        if part.state == own.state && part.region == own.region && part.tier == own.tier {
-            part.clusters = part.clusters.saturating_sub(1);
-        }
-    }
-    counts.retain(|part| part.clusters > 0);
+    format!("{} of {} clusters are silenced", silenced_clusters(summary), summary.total)
 }
 
 /// Such as `LATE`; empty for an unknown state.

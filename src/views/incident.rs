@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use muster_log::FleetEventKind;
-use muster_notifications::problem::{ProblemDescription, title_for_people};
+use muster_notifications::problem::ProblemDescription;
 use muster_proto::v1::{FleetIncident, IncidentCount, ListIncidentsResponse};
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use prost_types::Timestamp;
@@ -186,13 +186,13 @@ impl Incident {
         matches!(self.topic, Topic::Outage | Topic::Cluster)
     }
 
-    /// The title, with the liveness if this is an outage. The released titles name the state instead.
+    /// The title, or the current liveness if this is an open outage.
     pub fn heading(&self) -> String {
         let Incident { subject, problem, .. } = self;
         if self.topic != Topic::Outage {
             self.title.as_ref().unwrap_or(&self.message).clone()
         } else if !self.is_open() {
-            format!("{subject}: {}", title_for_people(problem))
+            format!("{subject}: {problem}")
         } else if self.works_again {
             format!("{subject} is up again")
         } else if self.failed_component().is_some() {
@@ -274,10 +274,7 @@ impl fmt::Display for Severity {
 
 impl Topic {
     pub fn of_alert(alert: &str) -> Topic {
-        use FleetEventKind::{
-            ClusterDown, ClusterLost, ClusterMissing, ClusterSilent, ClusterUnobserved,
-        };
-        let outages = [ClusterDown, ClusterMissing, ClusterLost, ClusterSilent, ClusterUnobserved];
+        let outages = [FleetEventKind::ClusterDown, FleetEventKind::ClusterLost];
         let name = alert.trim_start_matches("Muster");
         if outages.into_iter().any(|kind| ProblemDescription::of(kind).alert == alert) {
             Topic::Outage

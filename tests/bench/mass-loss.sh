@@ -77,5 +77,5 @@ measure "$window"
 wait_for receiver is_delivered
 
 echo
-"$muster" cluster events --type ClusterLost --last 0 -o json >"$work/events"
+"$muster" cluster events --type ClusterUnknown --last 0 -o json >"$work/events"
 python3 tests/bench/receiver.py report "$work/messages" "$work/events" "$stopped"

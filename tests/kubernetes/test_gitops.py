@@ -44,7 +44,7 @@ def test_chart_has_no_links_and_current_copies():
         assert "](../" not in readme.read_text(), "a packaged chart has only its own files"
     remedy = "run deploy/helm/copy-files"
     assert load((CHART / "files/defaults.yaml").read_text()) == load((CHART / "values.yaml").read_text()), remedy
-    originals = [*ROOT.glob("deploy/monitoring/*.rules.yml"), *ROOT.glob("deploy/monitoring/*.json")]
+    originals = [*ROOT.glob("deploy/monitoring/**/*.rules.yml"), *ROOT.glob("deploy/monitoring/*.json")]
     copies = {path.name: path.read_text() for path in CHART.glob("files/monitoring/*")}
     assert copies == {path.name: path.read_text() for path in originals}, remedy
 

@@ -1,6 +1,6 @@
 """An agent stops, the leader and another replica fail, and the agent returns: alerts.py MUSTER
 
-That happens twice: with only the rules of Prometheus, and with Muster's own alerts and e-mail in addition.
+That happens twice: with the optional rule of Prometheus, and with Muster's own alerts and e-mail instead.
 Alertmanager and Muster send to a real mail server, which must get exactly the expected messages.
 Uses the files of deploy/monitoring with shorter times. Needs prometheus, promtool and prometheus-alertmanager.
 """
@@ -27,8 +27,11 @@ OPERATORS = "operators@corp.example"
 OFFICE = "office@corp.example"
 # Other alerts may be pending, such as that of a slow disk.
 FIRING = 'ALERTS{alertstate="firing"}'
+NO_LEADER = ["[FIRING:1] MusterNoLeader critical", "[RESOLVED] MusterNoLeader critical"]
 # Uncomments the optional route of alertmanager.yml.
-ONLY_MUSTER = (r"# (- matchers: .*\n +)# ", r"\1")
+OPTIONAL_ROUTE = (r"# (- matchers: .*\n +)# ", r"\1")
+# Uncomments the optional rule in prometheus.yml.
+OPTIONAL_RULE = (r"# - optional/", f"- {FILES}/optional/")
 
 
 def request(url, body=None):
@@ -48,7 +51,7 @@ def replaced(text, *replacements):
 class Monitoring:
     """Prometheus and Alertmanager with the shipped files, and a mail server."""
 
-    def __init__(self, group, processes, certificate, route_changes):
+    def __init__(self, group, processes, certificate, config_changes, route_changes):
         self.prometheus, self.alertmanager, self.agent, port = free_ports(4)
         self.mail = processes.enter_context(mail_server.MailServer(certificate, port))
         self.folder = group.folder
@@ -59,12 +62,13 @@ class Monitoring:
             (r"_interval: 15s", "_interval: 1s"),
             (r'\["a\.example:31656".*\]', f"[{targets}]"),
             (r"alertmanager\.example:9093", f"127.0.0.1:{self.alertmanager}"),
+            *config_changes,
         )
         alerts = replaced(
             (FILES / "alerts.rules.yml").read_text(),
             (r"keep_firing_for: \w+", "keep_firing_for: 20s"),
             # The other rules keep their times, which are longer than the outage.
-            (r"(alert: Muster(NoLeader|AlertReplaced)\n(.*\n)+? +for:) \w+", r"\1 2s"),
+            (r"(alert: MusterNoLeader\n(.*\n)+? +for:) \w+", r"\1 2s"),
         )
         email = {
             "to": OPERATORS,
@@ -113,9 +117,10 @@ class Monitoring:
         self.processes[command[0]] = process
 
     def alerts(self):
-        """The status and the name in each mail of Alertmanager, such as `[FIRING:1] MusterNoLeader`."""
+        """The status, name and severity in each mail of Alertmanager, such as `[FIRING:1] MusterNoLeader critical`."""
         subjects = (mail["Subject"] for mail in self.mail.inbox(OPERATORS))
-        return [" ".join(re.findall(r"^\[\S+\]|Muster[A-Z]\w+", subject)) for subject in subjects]
+        parts = (r"^\[\S+\]", r"Muster[A-Z]\w+", "warning|critical")
+        return [" ".join(re.search(part, subject)[0] for part in parts) for subject in subjects]
 
     def subjects(self):
         """Those of Muster's own e-mail."""
@@ -179,7 +184,10 @@ def lose_cluster(group, monitoring, processes):
         until("a healthy cluster", lambda: monitoring.has_number('muster:clusters{state="healthy"}', 1))
         monitoring.start_alertmanager(processes)
         group.run("cluster", "update", CLUSTER, "--tier", "production")
-    until("the rule", lambda: monitoring.query('ALERTS{alertname="MusterClustersLost",alertstate="firing"}'))
+
+
+def escalation(name):
+    return [f"[FIRING:1] {name} warning", f"[RESOLVED] {name} warning", f"[FIRING:1] {name} critical"]
 
 
 def lose_majority(group, monitoring):
@@ -190,17 +198,17 @@ def lose_majority(group, monitoring):
     follower = (leader + 1) % group.size
     group.kill(leader)
     group.kill(follower)
-    monitoring.wait("[FIRING:1] MusterNoLeader")
+    monitoring.wait("[FIRING:1] MusterNoLeader critical")
     until("no numbers", lambda: not monitoring.query("muster:clusters"))
     group.restart(follower)
     until("numbers of the new leader", lambda: monitoring.query("muster:clusters"))
-    monitoring.wait("[RESOLVED] MusterNoLeader")
+    monitoring.wait("[RESOLVED] MusterNoLeader critical")
     return leader
 
 
 def recover_cluster(group, monitoring, processes, earlier, ends):
-    """Alertmanager has sent exactly the `earlier` alerts, in this order, and then sends exactly the `ends`."""
-    assert monitoring.alerts() == earlier, monitoring.alerts()
+    """Alertmanager has sent exactly the `earlier` alerts, and then sends exactly the `ends`."""
+    assert sorted(monitoring.alerts()) == sorted(earlier), monitoring.alerts()
     processes.callback(stop, start_agent(group, monitoring.agent))
     monitoring.wait(*ends)
     until("the end of the rules", lambda: not monitoring.query(FIRING))
@@ -209,12 +217,10 @@ def recover_cluster(group, monitoring, processes, earlier, ends):
 
 def only_prometheus(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
-    monitoring.wait("[FIRING:1] MusterClustersLost")
-    escalation = monitoring.alerts()
-    assert len(escalation) == 2 and escalation[0] == "[FIRING:1] MusterClustersMissing", escalation
+    monitoring.wait(*escalation("MusterIncidentsOpen"))
     group.restart(lose_majority(group, monitoring))
-    earlier = [*escalation, "[FIRING:1] MusterNoLeader", "[RESOLVED] MusterNoLeader"]
-    ends = ["[RESOLVED] MusterClustersMissing", "[RESOLVED] MusterClustersLost"]
+    earlier = [*escalation("MusterIncidentsOpen"), *NO_LEADER]
+    ends = ["[RESOLVED] MusterIncidentsOpen critical"]
     recover_cluster(group, monitoring, processes, earlier, ends)
     check_scrape(group)
 
@@ -238,20 +244,14 @@ def add_receivers(group, monitoring):
 def both_sources(group, monitoring, processes):
     add_receivers(group, monitoring)
     lose_cluster(group, monitoring, processes)
-    monitoring.wait("[FIRING:1] MusterClusterLost", f"Muster: [critical] unknown: {CLUSTER}")
+    monitoring.wait(*escalation("MusterClusterUnknown"), f"Muster: [critical] unknown: {CLUSTER}")
     leader = lose_majority(group, monitoring)
-    monitoring.wait("[FIRING:1] MusterReplicaUnreachable", f"Muster: [warning] Replica r{leader} is unreachable")
+    unreachable = ["[FIRING:1] MusterReplicaUnreachable warning", "[RESOLVED] MusterReplicaUnreachable warning"]
+    monitoring.wait(unreachable[0], f"Muster: [warning] Replica r{leader} is unreachable")
     group.restart(leader)
-    monitoring.wait("[RESOLVED] MusterReplicaUnreachable", f"Muster: [resolved] Replica r{leader} is unreachable")
-    earlier = [
-        "[FIRING:1] MusterClusterMissing",
-        "[FIRING:1] MusterClusterLost",
-        "[FIRING:1] MusterNoLeader",
-        "[RESOLVED] MusterNoLeader",
-        "[FIRING:1] MusterReplicaUnreachable",
-        "[RESOLVED] MusterReplicaUnreachable",
-    ]
-    ends = ["[RESOLVED] MusterClusterMissing", "[RESOLVED] MusterClusterLost"]
+    monitoring.wait(unreachable[1], f"Muster: [resolved] Replica r{leader} is unreachable")
+    earlier = [*escalation("MusterClusterUnknown"), *NO_LEADER, *unreachable]
+    ends = ["[RESOLVED] MusterClusterUnknown critical"]
     recover_cluster(group, monitoring, processes, earlier, ends)
 
     monitoring.wait(f"Muster: [resolved] unknown: {CLUSTER}")
@@ -268,10 +268,10 @@ def both_sources(group, monitoring, processes):
         assert part in loss, loss
 
 
-def run(scenario, certificate, *route_changes):
+def run(scenario, certificate, config_changes=(), route_changes=()):
     flags = ("--heartbeat-grace", "2s", "--issuer-ca", str(certificate))
     with Group(sys.argv[1], flags=flags) as group, contextlib.ExitStack() as processes:
-        monitoring = Monitoring(group, processes, certificate, route_changes)
+        monitoring = Monitoring(group, processes, certificate, config_changes, route_changes)
         group.run("connect", group.address(0))
         group.run("license", "activate", "--no-register", text=group.license())
         scenario(group, monitoring, processes)
@@ -281,8 +281,8 @@ def run(scenario, certificate, *route_changes):
 def main():
     with tempfile.TemporaryDirectory(prefix="muster-mail-") as folder:
         certificate = mail_server.create_certificate(pathlib.Path(folder))
-        run(only_prometheus, certificate)
-        run(both_sources, certificate, ONLY_MUSTER)
+        run(only_prometheus, certificate, config_changes=[OPTIONAL_RULE])
+        run(both_sources, certificate, route_changes=[OPTIONAL_ROUTE])
 
 
 if __name__ == "__main__":

@@ -12,15 +12,9 @@ TABLE = ROOT / "src/base/runtime/telemetry/metric_table.rs"
 PROBLEMS = ROOT / "src/notifications/problem.rs"
 REPLICA_PROBLEMS = ROOT / "src/replica/health/kinds.rs"
 # The rules for the incidents that have no rule of the same name.
-RULES_OF_INCIDENTS = {
-    "MusterClusterDown": "MusterClustersDown",
-    "MusterClusterMissing": "MusterClustersMissing",
-    "MusterClusterLost": "MusterClustersLost",
-    "MusterClusterSilent": "MusterClustersPending",
-    "MusterClusterFlapping": "MusterClustersFlapping",
-    "MusterClusterRejected": "MusterSecretRejections",
-    "MusterQuorumLost": "MusterNoLeader",
-}
+RULES_OF_INCIDENTS = {"MusterQuorumLost": "MusterNoLeader"}
+# Muster alerts on these itself, and only the optional rule repeats them.
+OF_CLUSTERS = re.compile("MusterCluster.*|Muster(Region|Fleet)Disrupted")
 # The rules for the problems of replicas that MusterReplicaProblem leaves out, although they are no notices.
 RULES_OF_PROBLEMS = {
     "broken_link": "MusterLinkBroken",
@@ -75,7 +69,9 @@ def missing(what, names, known):
 def check_coverage(rules, incidents):
     """Compares the rules with Muster's tables of incidents and of problems."""
     names = set(re.findall(r"alert: (\w+)", rules))
-    missing("incidents without a rule", {RULES_OF_INCIDENTS.get(it, it) for it in incidents}, names)
+    assert not any(map(OF_CLUSTERS.fullmatch, names)), "a rule repeats the incident of a cluster"
+    of_muster = {RULES_OF_INCIDENTS.get(it, it) for it in incidents if not OF_CLUSTERS.fullmatch(it)}
+    missing("incidents without a rule", of_muster, names)
     missing("problems without a rule", set(RULES_OF_PROBLEMS.values()), names)
 
     alarms = dict(re.findall(r'= "(\w+)" \{\s+scope: \w+, alarm: (\w+)', REPLICA_PROBLEMS.read_text()))
@@ -102,7 +98,7 @@ def main():
     missing(f"metrics without a row in {TABLE.name}", used, documented)
     missing(f"metrics of {TABLE.name} that no code records", documented, set(re.findall(r'"(muster_\w+)"', code)))
 
-    rules = "".join(path.read_text() for path in FILES.glob("*.rules.yml"))
+    rules = "".join(path.read_text() for path in FILES.rglob("*.rules.yml"))
     recorded = set(re.findall(r"record: (\S+)", rules))
     missing("unknown metrics in the rules", metric_names(rules), documented)
     missing("unknown recording rules in the alerts", recorded_names(rules), recorded)
@@ -127,7 +123,7 @@ def main():
             link = "/runbooks/problems.md#{{ $labels.problem }}\n"
         for part in ("summary:", "description:", link):
             assert part in alert, f"{name} has no {part}"
-        assert not ("replaceable:" in alert and "keep_firing_for:" in alert), f"{name} would page after the recovery"
+        assert not ("muster:incidents" in alert and "keep_firing_for:" in alert), f"{name} would outlast its incident"
     assert "inhibit_rules" not in (FILES / "alertmanager.yml").read_text(), "an inhibition can hide an end"
     print(f"{len(alerts)} alerts and {len(documented)} metrics agree with dashboards, runbook and code")
 

@@ -1,6 +1,6 @@
 """Replays Muster's real metrics from simulated outages to the alert rules: replay.py MUSTER-CHAOS [SEED…]
 
-A critical rule about clusters must fire for as long as a critical incident is open, and at no other time.
+The optional rule about clusters must be critical for as long as a critical incident is open, and at no other time.
 """
 
 import json
@@ -11,10 +11,10 @@ import sys
 import tempfile
 
 FILES = pathlib.Path(__file__).resolve().parents[2] / "deploy/monitoring"
-RULES = [FILES / "recording.rules.yml", FILES / "alerts.rules.yml"]
+RULES = [FILES / "recording.rules.yml", FILES / "alerts.rules.yml", FILES / "optional/incidents.rules.yml"]
 # The last one is a large fleet with two tiers.
 SEEDS = ["1", "2", "3", "10"]
-FIRING = 'count(ALERTS{alertstate="firing",severity="critical",alertname=~"MusterCluster.*|Muster.*Disrupted"})'
+FIRING = 'count(ALERTS{alertstate="firing",severity="critical",alertname="MusterIncidentsOpen"})'
 GAP = f"is_critical == 1 unless on () {FIRING} unless on () is_unseen == 1"
 FALSE_ALERT = f"{FIRING} and on () is_critical == 0 unless on () is_unseen == 1"
 

@@ -14,7 +14,7 @@ import sys
 import tempfile
 import threading
 
-from alerts import FILES, ONLY_MUSTER, replaced, request, stop
+from alerts import FILES, OPTIONAL_ROUTE, replaced, request, stop
 from replicas import free_ports, until
 
 
@@ -110,47 +110,41 @@ class Alertmanager:
 
 
 def lost_disrupted_recovered_lost_again(manager):
-    lost = own("MusterClusterLost", cluster_id="lab")
+    lost = own("MusterClusterUnknown", cluster_id="lab")
     manager.start(lost)
     manager.start(own("MusterRegionDisrupted", "critical"), alert("MusterFleetDisrupted", "critical", muster="a"))
     manager.end(lost)
     manager.start(lost)
 
 
-def lost_recovered_missing_again(manager):
-    missing, lost = own("MusterClusterMissing", cluster_id="lab"), own("MusterClusterLost", cluster_id="lab")
-    neighbor = own("MusterClusterMissing", cluster_id="web")
-    manager.start(missing)
-    manager.start(lost)
-    # If `lost` inhibited `missing`, this would resolve their group, and Alertmanager would send no further end for it.
-    manager.start(neighbor)
-    manager.end(neighbor)
-    manager.end(missing, lost)
-    manager.start(missing)
+def a_warning_returns_after_a_critical_outage(manager):
+    warning = own("MusterClusterUnknown", cluster_id="lab", page="01A")
+    critical = own("MusterClusterUnknown", "critical", cluster_id="lab", page="01B")
+    manager.start(warning)
+    manager.start(critical)
+    manager.end(warning, critical)
+    manager.start(warning)
+
+
+def an_escalation_is_no_resolution(manager):
+    warning = own("MusterClusterUnknown", cluster_id="lab", page="01A")
+    manager.start(warning)
+    annotations = {"summary": "cluster lab is unknown", "escalated": "it lasts"}
+    now = datetime.datetime.now(datetime.timezone.utc).isoformat()
+    request(manager.url, [{"labels": warning, "annotations": annotations, "endsAt": now}])
+    until("the title for Slack", lambda: "Escalated: cluster lab is unknown" in manager.webhook.titles)
 
 
 def rules_end_and_start_beside_other_alerts(manager):
-    rules = [
-        rule("MusterReplicaDown", replaceable="replica"),
-        rule("MusterClustersMissing", region="eu", replaceable="missing"),
-    ]
+    rules = [rule("MusterReplicaDown"), rule("MusterIncidentsOpen", alert="MusterClusterUnknown")]
     manager.start(*rules)
-    manager.start(
-        rule("MusterNoLeader", "critical"),
-        rule("MusterClustersLost", region="eu", replaceable="lost"),
-        own("MusterClusterLost", cluster_id="lab"),
-    )
+    manager.start(rule("MusterNoLeader", "critical"), own("MusterClusterUnknown", cluster_id="lab"))
     manager.end(*rules)
     manager.start(*rules)
-    assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="lost")) == ["none"]
+    assert manager.receivers(rule("MusterLicenseExpiring", "info")) == ["none"]
 
 
-def one_outage_is_one_page_and_a_further_component_is_another(manager):
-    manager.start(rule("MusterClustersDown", "critical", region="eu", component="pachd"))
-    manager.start(*(rule(name, "critical", region="eu") for name in ("MusterClustersLost", "MusterRegionDisrupted")))
-    assert len(manager.webhook.pages) == 1
-
-    manager.webhook.pages.clear()
+def an_outage_without_a_page_label_is_one_page_and_a_further_component_is_another(manager):
     manager.start(own("MusterClusterMissing", "critical", cluster_id="payroll"))
     manager.start(own("MusterClusterLost", "critical", cluster_id="payroll"))
     assert len(manager.webhook.pages) == 1
@@ -161,13 +155,13 @@ def one_outage_is_one_page_and_a_further_component_is_another(manager):
 def titles_start_with_the_problem(manager):
     summary = "most clusters of the fleet have problems"
     disruption = alert("MusterFleetDisrupted", "critical", muster="a", page="01M")
-    member = own("MusterClusterMissing", "critical", cluster_id="lab", page="01M")
+    member = own("MusterClusterDown", "critical", cluster_id="lab", page="01M")
     alerts = [
         {"labels": member, "annotations": {"summary": "cluster lab is down"}},
         {"labels": disruption, "annotations": {"summary": summary}},
     ]
     request(manager.url, alerts)
-    until("the titles for Slack and PagerDuty", lambda: manager.webhook.titles[-2:] == [summary] * 2)
+    until("the titles for Slack and PagerDuty", lambda: manager.webhook.titles[-2:] == [f"2 alerts: {summary}"] * 2)
 
 
 def an_alert_without_a_summary_has_its_name_as_the_title(manager):
@@ -176,22 +170,19 @@ def an_alert_without_a_summary_has_its_name_as_the_title(manager):
 
 
 def a_relapse_notifies_the_same_page_again(manager):
-    outage = own("MusterClusterMissing", "critical", cluster_id="lab", page="01M")
+    outage = own("MusterClusterDown", "critical", cluster_id="lab", page="01M")
     manager.start(outage)
     manager.start(outage | {"relapse": "1"})
     assert len(manager.webhook.pages) == 1
 
 
 def the_optional_route_drops_only_duplicates(manager):
-    assert manager.receivers(rule("MusterClustersLost", "critical", replaceable="lost")) == ["none"]
-    assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="receiver")) == ["none"]
+    assert manager.receivers(own("MusterReplicaUnreachable", page="01A")) == ["none"]
     manager.start(
-        own("MusterClusterLost", "critical", cluster_id="payroll"),
-        rule("MusterNoLeader", "critical"),
-        rule("MusterNotificationsFailing", replaceable="receiver"),
-        rule("MusterReplicaDown", replaceable="replica"),
-        rule("MusterBackupFailing", replaceable="retention"),
-        rule("MusterSecretRejections", replaceable="secret"),
+        own("MusterClusterDown", "critical", cluster_id="payroll", page="01B"),
+        own("MusterRegionDisrupted", "critical", page="01C"),
+        own("MusterTest", "info"),
+        rule("MusterReplicaUnreachable"),
     )
 
 
@@ -230,16 +221,17 @@ def run(scenario, configuration):
 def main():
     configuration = pathlib.Path(sys.argv[2] if sys.argv[2:] else FILES / "alertmanager.yml").read_text()
     run(lost_disrupted_recovered_lost_again, configuration)
-    run(lost_recovered_missing_again, configuration)
+    run(a_warning_returns_after_a_critical_outage, configuration)
+    run(an_escalation_is_no_resolution, configuration)
     run(rules_end_and_start_beside_other_alerts, configuration)
-    run(one_outage_is_one_page_and_a_further_component_is_another, configuration)
+    run(an_outage_without_a_page_label_is_one_page_and_a_further_component_is_another, configuration)
     run(titles_start_with_the_problem, configuration)
     run(an_alert_without_a_summary_has_its_name_as_the_title, configuration)
-    titles = re.findall(r"(?:title|Subject|description): (.*)", configuration)
-    assert len(titles) == 3 and len(set(titles)) == 1, titles
+    titles = re.findall(r"(?:title|fallback|Subject|description): (.*)", configuration)
+    assert len(titles) == 4 and len(set(titles)) == 1, titles
     run(a_relapse_notifies_the_same_page_again, configuration)
     run(simulated_outages_page_as_at_pagerduty, configuration)
-    run(the_optional_route_drops_only_duplicates, replaced(configuration, ONLY_MUSTER))
+    run(the_optional_route_drops_only_duplicates, replaced(configuration, OPTIONAL_ROUTE))
 
 
 if __name__ == "__main__":

@@ -104,7 +104,7 @@ impl<'a> Group<'a> {
         let attributes = SetClusterAttributes {
             clusters: vec![cluster.id.clone()],
             region: Some(cluster.region.to_owned()),
-            tier: cluster.is_production.then(|| "production".to_owned()),
+            tier: Some(if cluster.is_production { "production" } else { "test" }.to_owned()),
             set_labels: vec![Label { key: "team".to_owned(), value: cluster.team.to_owned() }],
             interval_ms: Some(INTERVAL * 1000),
             ..SetClusterAttributes::default()
@@ -225,7 +225,7 @@ impl<'a> Group<'a> {
         let clusters = self.leader.schedule.take_due(&self.state, term, log_time(now));
         let is_reported = self.leader.reported.is_some_and(|at| now < at + REPORT_INTERVAL);
         if !clusters.is_empty() || !members.is_empty() || !is_reported {
-            let command = EvaluateFleet { term, clusters, members, occurrences: Vec::new() };
+            let command = EvaluateFleet { term, clusters, members, ..EvaluateFleet::default() };
             self.apply(Kind::EvaluateFleet(command), now);
             self.leader.reported = Some(now);
         }

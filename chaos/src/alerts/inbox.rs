@@ -44,7 +44,8 @@ impl Inbox {
     /// Fails if the message contradicts an earlier one.
     pub(super) fn accept(&mut self, message: &Message, notices: &[Notice]) -> Result<(), String> {
         if let Message::Page { action, key, .. } = message {
-            return self.accept_page(*action, key, notices);
+            self.accept_page(*action, key, notices);
+            return Ok(());
         }
         // Digests and alerts show an incident that has started and ended meanwhile only once.
         let needs_start = matches!(message, Message::Events(_));
@@ -71,12 +72,7 @@ impl Inbox {
             .map(|incident| incident.id)
     }
 
-    fn accept_page(
-        &mut self,
-        action: PageAction,
-        key: &str,
-        notices: &[Notice],
-    ) -> Result<(), String> {
+    fn accept_page(&mut self, action: PageAction, key: &str, notices: &[Notice]) {
         if action == PageAction::Trigger {
             // A pager opens a new alert for the key of a resolved one.
             let alert = self.alerts.entry(key.to_owned()).or_default();
@@ -87,12 +83,13 @@ impl Inbox {
                 alert.start(notice);
             }
         } else if action == PageAction::Resolve {
-            let alert = self.alerts.get_mut(key);
-            alert.ok_or_else(|| format!("page {key} ends without a start"))?.end = Some(0);
+            // A pager ignores the end of a page whose trigger was dropped.
+            if let Some(alert) = self.alerts.get_mut(key) {
+                alert.end = Some(0);
+            }
         } else if let Some(alert) = self.alerts.get_mut(key) {
             alert.is_acknowledged = true;
         }
-        Ok(())
     }
 
     fn accept_notice(&mut self, notice: &Notice, needs_start: bool) -> Result<(), String> {

@@ -386,6 +386,8 @@ monitoring:
     labels: {}
     # The URL of docs/runbooks.md. Default: the page that Muster serves, if webConsole.url or the login host is set.
     runbookURL: ""
+    # Also alert on the incidents of clusters. Only if Muster has no receiver for them.
+    incidents: false
   # A ConfigMap for the sidecar of Grafana's chart.
   dashboards:
     enabled: false

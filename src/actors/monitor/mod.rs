@@ -25,6 +25,7 @@ use muster_monitoring::schedule::EvaluationSchedule;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::command::ReplicatedCommand;
+use muster_state::level::Feature;
 use muster_system::saturating_cast;
 use tokio::time::Instant;
 
@@ -41,6 +42,8 @@ const TICK: Duration = Duration::from_millis(500);
 /// The time between two reports that the group is available, unless the grace period is very short.
 /// The state treats a long gap between these reports as an outage of the group.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A report that is later than this shows that the group has stalled.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 pub struct MonitorActor {
     server: &'static ServerContext,
@@ -151,6 +154,12 @@ impl Leadership {
         let members =
             self.members.due_report(&server.replica, &state, server.delays(), Instant::now());
         let has_due_window = monitoring.planned_silences().is_due(now);
+        let interval = REPORT_INTERVAL.min(grace / 4);
+        let gap_max = if state.has(Feature::ExcusedStalls) {
+            interval + REPORT_DELAY_MAX
+        } else {
+            Duration::ZERO
+        };
         // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {
             let clusters = self.schedule.take_due(&state, term, now);
@@ -159,16 +168,16 @@ impl Leadership {
         };
         let (clusters, occurrences, mut this) = supervisor::blocking(evaluation).await;
 
-        let is_recently_reported = this
-            .availability_reported_at
-            .is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
+        let is_recently_reported =
+            this.availability_reported_at.is_some_and(|at| at.elapsed() < interval);
         let has_news = !clusters.is_empty() || !members.is_empty() || !occurrences.is_empty();
         let is_due = has_news || has_due_window || !is_recently_reported;
         if !is_due {
             return this;
         }
 
-        let command = EvaluateFleet { term, clusters, members, occurrences };
+        let gap_max_ms = saturating_cast::<u64>(gap_max.as_millis());
+        let command = EvaluateFleet { term, clusters, members, occurrences, gap_max_ms };
         let is_applied = propose(server, command).await;
         if is_applied {
             this.availability_reported_at = Some(Instant::now());

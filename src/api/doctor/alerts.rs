@@ -76,15 +76,6 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     findings.collect()
 }
 
-pub(super) fn missing_tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
-    let Some(gap) = coverage::tier_gap(state, |_, _| true) else { return Vec::new() };
-    vec![advice(
-        &sentence(gap),
-        "Give the tier production to each cluster that must page, and another one, such as test, to the rest.",
-        "muster cluster update ID --tier production",
-    )]
-}
-
 pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let finding = |gaps: Vec<String>, command: &str| {
         let text: Vec<String> = gaps.into_iter().map(sentence).collect();
@@ -194,7 +185,7 @@ fn with_title(incident: &Incident, details: &str) -> String {
     if incident.is_about_cluster() {
         return details.to_owned();
     }
-    format!("{}: {details}", Summary::title_for_people(incident))
+    format!("{}: {details}", Summary::of(incident).title)
 }
 
 /// The kind of the finding that describes the same problem as the incident.

@@ -258,13 +258,6 @@ const CHECKS: &[Check] = &[
         find: alerts::tiers,
     },
     Check {
-        name: "missing_tiers",
-        subject: "Tiers",
-        passed_text: "Every cluster has a tier",
-        goal: "Every cluster has a tier",
-        find: alerts::missing_tiers,
-    },
-    Check {
         name: "matches",
         subject: "Clusters of receivers and policies",
         passed_text: "None is missing or unknown",

@@ -193,7 +193,7 @@ fn most_severe(
 
 /// Returns the new number of incidents with the same alert and severity.
 fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
-    let alert = ProblemDescription::of(incident.problem().kind()).alert;
+    let alert = ProblemDescription::of_event(incident.problem()).alert;
     let severity = severity_name(incident.severity());
     if let Some(count) = counts.iter_mut().find(|it| it.alert == alert && it.severity == severity) {
         count.incidents += 1;

@@ -15,7 +15,6 @@ use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::client::remote::{Format, Remote};
 use crate::cluster::effects::EffectJson;
-use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Exit, Failure};
 
 /// IDs in a plan for people.
@@ -48,7 +47,6 @@ pub(crate) struct Plan {
     /// The first ones, ordered by ID.
     pub(crate) ids: Vec<String>,
     pub(crate) effects: Effects,
-    pub(crate) explicit_changes: ExplicitChanges,
 }
 
 impl Plan {
@@ -93,24 +91,17 @@ struct ChangeJson<'a> {
 }
 
 impl ChangeOptions {
-    /// See [`confirm::ConfirmOptions::ask_or_warn`].
-    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
-        confirm::ask_or_warn_unless(self.yes || self.dry_run, effect)
-    }
-
     /// See [`confirm::require_consent_unless`].
     pub(crate) fn require_consent(&self, doubt: &str) -> Result<(), Failure> {
         confirm::require_consent_unless(self.yes || self.dry_run, doubt)
     }
 
     /// Changes the clusters that the request selects, after a confirmation if there are several.
-    /// The request is made again after the answer, so that its times count from then.
     pub(crate) async fn change(
         &self,
         server: &Server,
-        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
+        request: SetAttributesRequest,
     ) -> Result<(), Failure> {
-        let request = make_request().await?;
         let plan = dry_run(server, &request).await?;
         check_found(request.filter.as_ref(), &plan)?;
         if self.dry_run {
@@ -118,15 +109,11 @@ impl ChangeOptions {
         }
 
         let filter = plan.filter().or(request.filter);
-        let request = SetAttributesRequest { filter: filter.clone(), ..request };
-        let current = Box::pin(async {
-            let request = SetAttributesRequest { filter, ..make_request().await? };
-            Ok((dry_run(server, &request).await?, request))
-        });
-        let action = format!("{} {}", verb(&request), plan.text());
-        let (plan, request) = self.confirm(&action, plan, request, current).await?;
+        let request = SetAttributesRequest { filter, ..request };
+        let current = Box::pin(async { Ok((dry_run(server, &request).await?, ())) });
+        let action = format!("change {}", plan.text());
+        let (plan, ()) = self.confirm(&action, plan, (), current).await?;
 
-        let silence = muting_text(&request);
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -138,11 +125,7 @@ impl ChangeOptions {
             }
             changed = send(server, request) => changed?,
         };
-        self.print("changed", &Plan { effects: plan.effects, ..changed })?;
-        match self.remote.output {
-            Format::Table => output::data(&silence),
-            Format::Json => Ok(()),
-        }
+        self.print("changed", &Plan { effects: plan.effects, ..changed })
     }
 
     /// Shows the effects, and asks about side effects or several clusters. `current` makes the plan
@@ -155,7 +138,8 @@ impl ChangeOptions {
         current: impl Future<Output = Result<(Plan, T), Failure>>,
     ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
-        let needs_answer = plan.clusters > 1 || plan.explicit_changes.needs_answer(&plan.effects);
+        let needs_answer =
+            plan.clusters > 1 || ExplicitChanges::default().needs_answer(&plan.effects);
         if self.yes || !needs_answer {
             return Ok((plan, basis));
         }
@@ -209,30 +193,6 @@ impl ChangeOptions {
     }
 }
 
-/// What the question says that the request does.
-fn verb(request: &SetAttributesRequest) -> &'static str {
-    let sets_attributes = request.region.is_some()
-        || request.tier.is_some()
-        || request.interval.is_some()
-        || !request.set_labels.is_empty();
-    if request.muted != Some(true) {
-        "change"
-    } else if sets_attributes {
-        "change and silence"
-    } else {
-        "silence"
-    }
-}
-
-/// A line that says for how long the request mutes its clusters, if it does.
-fn muting_text(request: &SetAttributesRequest) -> String {
-    match (request.muted, &request.muted_until) {
-        (Some(true), Some(end)) => format!("silenced until {}\n", whole_seconds(Some(end))),
-        (Some(true), None) => "silenced without an end\n".to_owned(),
-        (Some(false) | None, _) => String::new(),
-    }
-}
-
 /// Waits for SIGINT or SIGTERM, and returns the exit code for it. None if they cannot be caught.
 async fn interruption() -> Option<u8> {
     let mut interrupt = signal(SignalKind::interrupt()).ok()?;
@@ -248,14 +208,11 @@ async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan
 }
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
-    let explicit_changes =
-        ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() };
-
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
     let effects = response.effects.unwrap_or_default();
-    Ok(Plan { clusters: response.changed, ids: response.ids, effects, explicit_changes })
+    Ok(Plan { clusters: response.changed, ids: response.ids, effects })
 }
 
 /// Fails if nothing matches the filter, or one of its IDs is unknown.

@@ -7,7 +7,7 @@ use muster_proto::v1::{
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::cluster_csv;
 use muster_views::condition::notification_text;
-use muster_views::fleet::{NO_PROBES, probe_outcome_name, state_name};
+use muster_views::fleet::{NO_PROBES, probe_outcome_name};
 use muster_views::label::marked_labels;
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -116,18 +116,7 @@ fn health_lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static str
         }
     };
 
-    // The state also counts heartbeats that arrive, and report a problem.
-    let state = state_name(cluster.state);
-    let (state, missed_label) = if cluster.component.is_none() {
-        (format!("{state}: {}", cluster.reason), "missed heartbeats")
-    } else {
-        (format!("{state}, by the number of failed heartbeats"), "failed heartbeats")
-    };
     vec![
-        ("state", state),
-        ("state since", with_age(&cluster.state_since)),
-        (missed_label, cluster.missed.to_string()),
-        ("next state", or_dash(&next_state_text(cluster, now))),
         ("last heartbeat", with_age(&cluster.last_heartbeat)),
         ("interval", or_dash(&cluster.interval_text().unwrap_or_default())),
         (
@@ -136,21 +125,6 @@ fn health_lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static str
         ),
         ("silenced", or_dash(&silences_text(cluster, now))),
     ]
-}
-
-fn next_state_text(cluster: &Cluster, now: Option<&Timestamp>) -> String {
-    let Some(time) = &cluster.next_state_at else { return String::new() };
-    let state = state_name(cluster.next_state);
-    let condition = if cluster.agent_problem.is_none() {
-        "no heartbeat arrives"
-    } else {
-        "the problem persists"
-    };
-    format!(
-        "{state} at {} ({}) if {condition}",
-        whole_seconds(Some(time)),
-        in_future(Some(time), now)
-    )
 }
 
 fn silences_text(cluster: &Cluster, now: Option<&Timestamp>) -> String {
@@ -270,7 +244,10 @@ mod tests {
                 heartbeat(1260, HeartbeatResult::Missed),
                 heartbeat(4860, HeartbeatResult::Received),
             ],
-            events: vec![event("ClusterLate", "cluster payroll LATE: one heartbeat is missing")],
+            events: vec![event(
+                "ClusterUnknown",
+                "cluster payroll is unknown: one heartbeat is missing",
+            )],
             time: Some(NOW),
             ..DescribeResponse::default()
         };
@@ -310,6 +287,6 @@ mod tests {
         let value = output::to_json(description_json(&late("payroll").into(), &response));
         assert_eq!(value["id"], "payroll");
         assert_eq!(value["heartbeats"][0]["result"], "missed");
-        assert_eq!(value["events"][0]["type"], "ClusterLate");
+        assert_eq!(value["events"][0]["type"], "ClusterUnknown");
     }
 }

@@ -92,10 +92,10 @@ pub(super) mod tests {
 
     #[test]
     fn events_state_whether_they_are_notified() {
-        let late = event("ClusterLate", "cluster payroll LATE: one heartbeat is missing");
+        let late = event("ClusterUnknown", "cluster payroll is unknown: one heartbeat is missing");
         let warning = FleetEvent {
             severity: "warning".to_owned(),
-            ..event("ClusterMissing", "cluster payroll MISSING: two heartbeats are missing")
+            ..event("ClusterUnknown", "cluster payroll is unknown: two heartbeats are missing")
         };
         let suppressed = FleetEvent {
             severity: String::new(),

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use clap::Args;
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent, ListRequest};
-use muster_state::events::{all_kinds, kind_name};
+use muster_state::events::type_names;
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
 use muster_system::saturating_cast;
 use muster_views::cluster::Cluster;
@@ -38,7 +38,7 @@ pub(crate) struct Events {
     /// Only events since this time: RFC 3339, or an age such as `24h`, or a day such as `yesterday`.
     #[arg(long, value_name = "TIME")]
     since: Option<TimeInput>,
-    /// Only events of these types, such as `ClusterLost`.
+    /// Only events of these types, such as `ClusterDown`.
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = parse_type)]
     types: Vec<String>,
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) struct Events {
 }
 
 fn parse_type(text: &str) -> Result<String, String> {
-    let names: Vec<String> = all_kinds().map(kind_name).collect();
+    let names = type_names();
     let found = names.iter().find(|name| name.eq_ignore_ascii_case(text));
     found.cloned().ok_or_else(|| format!("must be one of: {}", names.join(", ")))
 }
@@ -246,22 +246,22 @@ mod tests {
 
     #[test]
     fn all_types_can_be_selected() {
-        assert_eq!(parse_type("clusterlost"), Ok("ClusterLost".to_owned()));
+        assert_eq!(parse_type("clusterunknown"), Ok("ClusterUnknown".to_owned()));
         assert_eq!(parse_type("RestoreConfirmed"), Ok("RestoreConfirmed".to_owned()));
-        assert!(parse_type("lost").unwrap_err().contains("ClusterFirstHeartbeat, ClusterLate"));
+        assert!(parse_type("ClusterLost").unwrap_err().contains("ClusterDown, ClusterUnknown"));
     }
 
     #[test]
     fn a_list_of_events_is_one_json_document() {
-        let event = event::tests::event("ClusterLate", "late");
+        let event = event::tests::event("ClusterUnknown", "late");
         let text = format_events(&[event], FleetFormat::Json).unwrap();
         let value: Value = serde_json::from_str(&text).unwrap();
-        assert_eq!(value["events"][0]["type"], "ClusterLate");
+        assert_eq!(value["events"][0]["type"], "ClusterUnknown");
     }
 
     #[test]
     fn followed_events_have_one_header_and_no_formulas() {
-        let events = [event::tests::event("ClusterLate", "=1+1")];
+        let events = [event::tests::event("ClusterUnknown", "=1+1")];
         let twice = |format| {
             let mut formatter = EventFormatter::new(format);
             formatter.append(&events).unwrap() + &formatter.append(&events).unwrap()

@@ -60,15 +60,6 @@ pub(crate) struct Selection {
     /// Only clusters that never sent a heartbeat. For all whose heartbeats are missing, use `--state unknown`.
     #[arg(long)]
     silent: bool,
-    /// Only clusters with a silence that does not count as maintenance; with `--muted=false`, only the others.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
-    muted: Option<bool>,
     /// Only clusters that an agent manages; with `--managed=false`, only the others.
     #[arg(
         long,
@@ -86,7 +77,7 @@ pub(crate) struct Selection {
 impl Selection {
     /// Whether it asks for more than the prefix of the ID.
     pub(crate) fn needs_details(&self) -> bool {
-        self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some()
+        self.silent || self.license_pending || self.managed.is_some()
     }
 
     /// Whether it leaves out nothing but clusters without an agent.
@@ -94,14 +85,12 @@ impl Selection {
         self.prefix.is_empty()
             && !self.silent
             && !self.license_pending
-            && self.muted.is_none()
             && self.managed != Some(false)
     }
 
     pub(crate) fn admits(&self, cluster: &Cluster) -> bool {
         cluster.id.starts_with(&self.prefix)
             && (!self.silent || cluster.last_heartbeat.is_none())
-            && self.muted.is_none_or(|muted| cluster.muted == muted)
             && self.managed.is_none_or(|managed| cluster.managed == managed)
             && (!self.license_pending || cluster.license_pending)
     }

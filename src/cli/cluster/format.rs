@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use muster_proto::v1::ListResponse;
 use muster_views::cluster::{Cluster, Flag, SilenceEnd};
-use muster_views::fleet::state_name;
+use muster_views::fleet::liveness_name;
 use muster_views::label::marked_labels;
 use muster_views::{cluster_csv, condition};
 use prost_types::Timestamp;
@@ -95,12 +95,7 @@ impl ListFormatter {
         Ok(match self.format {
             FleetFormat::Table | FleetFormat::Wide if !self.has_headers => String::new(),
             FleetFormat::Table | FleetFormat::Wide => {
-                let own = if response.own_registration.is_some() {
-                    " (the total includes localhost, which is Muster itself)"
-                } else {
-                    ""
-                };
-                format!("{} of {} clusters{own}\n", self.count, response.total)
+                format!("{} of {} clusters\n", self.count, response.total)
             }
             FleetFormat::Json if self.count == 0 => output::json_text(fields),
             FleetFormat::Json => output::json_text(fields).replacen('{', "\n  ],", 1),
@@ -157,13 +152,8 @@ pub(super) fn table<'a>(
     let is_wide = format == FleetFormat::Wide;
     let mut table = Table::of(clusters)
         .column("ID", |it| &it.id)
-        .column("STATE", |it| state_name(it.state))
-        .column("MISSED", |it| it.missed)
+        .column("STATE", |it| liveness_name(it.liveness))
         .column("LAST BEAT", |it| ago(it.last_heartbeat.as_ref(), now))
-        .optional("DUE", |it| {
-            let due = in_future(Some(&it.next_state_at?), now);
-            Some(format!("{} {due}", state_name(it.next_state)))
-        })
         .column("REGION", |it| if is_wide { it.marked_region() } else { it.region.clone() })
         .column("VERSION", |it| &it.version)
         .column("TIER", |it| &it.tier);
@@ -182,7 +172,7 @@ pub(super) fn table<'a>(
     table.column("REASON", |it| reason(it, now))
 }
 
-/// The state only counts failed heartbeats, so the reason starts with the cluster's condition.
+/// The duration and the cause of an outage, and the flags.
 fn reason(cluster: &Cluster, now: Option<&Timestamp>) -> String {
     if !cluster.has_outage() {
         return cluster.remarks(Flag::text);
@@ -196,7 +186,7 @@ fn reason(cluster: &Cluster, now: Option<&Timestamp>) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
-    use muster_proto::v1::FleetCluster;
+    use muster_proto::v1::{FleetCluster, Liveness};
     use serde_json::Value;
 
     use super::super::examples::{NOW, healthy, late, lost};
@@ -204,7 +194,11 @@ mod tests {
 
     fn clusters() -> Vec<Cluster> {
         let new = FleetCluster { id: "=new".to_owned(), ..FleetCluster::default() };
-        Cluster::all([lost("lab"), late("payroll"), healthy("web"), new])
+        let mut clusters = Cluster::all([lost("lab"), late("payroll"), healthy("web"), new]);
+        for cluster in &mut clusters {
+            cluster.liveness = if cluster.id == "web" { Liveness::Up } else { Liveness::Unknown };
+        }
+        clusters
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "keeps the callers short")]

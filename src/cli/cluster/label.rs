@@ -34,9 +34,8 @@ impl Label {
             warn_if_reported(&server, filter.clone(), key).await;
         }
         let request = SetAttributesRequest { filter: Some(filter), ..changes };
-        show_changes(&server, &request, invocation.environment.time_zone().unwrap_or_default())
-            .await;
-        self.options.change(&server, async || Ok(request.clone())).await
+        show_changes(&server, &request).await;
+        self.options.change(&server, request).await
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) enum Cluster {
     ///
     /// It shows a plan first, deletes nothing, and can be repeated after any failure.
     Create(Box<enroll::Enroll>),
-    /// Change the region, tier or heartbeat interval of clusters, or silence them. Other settings stay.
+    /// Change the region, tier or heartbeat interval of clusters. Other settings stay.
     Update(Box<update::Update>),
     /// Delete a cluster with its OIDC clients, after showing a plan.
     Delete(Box<delete::Delete>),

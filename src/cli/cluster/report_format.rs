@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, ReportResponse};
 use muster_text::format_duration;
-use muster_views::availability::{covered_until, milliseconds, percent, report_state};
+use muster_views::availability::{
+    covered_until, milliseconds, outages, percent, report_liveness, report_state,
+};
 use muster_views::license::License;
 use serde::Serialize;
 
@@ -23,7 +25,7 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
     ]);
     let clusters = Table::of(&report.clusters)
         .column("ID", |it| &it.id)
-        .column("STATE", report_state)
+        .column("STATE", report_liveness)
         .optional("AVAILABILITY", |it| it.availability?.up_ppm.map(percent_text))
         .optional("DOWNTIME", |it| Some(duration(it.availability?.confirmed_downtime)))
         .optional("UNKNOWN", |it| Some(duration(it.availability?.unknown_time)))
@@ -45,8 +47,7 @@ fn fleet(report: &ReportResponse) -> impl Iterator<Item = &ClusterReport> {
 }
 
 fn count_text(report: &ReportResponse) -> String {
-    let total = report.total.saturating_sub(report.has_own_registration.into());
-    let text = format!("{} of {total}", fleet(report).count());
+    let text = format!("{} of {}", fleet(report).count(), report.total);
     match report.clusters.iter().filter(|cluster| cluster.deleted_at.is_some()).count() {
         0 => text,
         deleted => format!("{text}, and {deleted} deleted"),
@@ -228,14 +229,15 @@ pub(super) fn downtimes_table(report: &ReportResponse) -> String {
             rows.push((&cluster.id, total, duration(day.confirmed_downtime)));
         }
 
-        let mut periods: Vec<_> = cluster.downtimes.iter().chain(&cluster.excused).collect();
+        let mut periods = outages(cluster);
+        periods.extend_from_slice(&cluster.excused);
         periods.sort_by_key(|period| period.start.map(|start| (start.seconds, start.nanos)));
         for period in periods {
             let length = match period.start.zip(period.end) {
                 Some((start, end)) => format_duration(milliseconds_between(&start, &end)),
                 None => "ongoing".to_owned(),
             };
-            rows.push((&cluster.id, period.clone(), length));
+            rows.push((&cluster.id, period, length));
         }
     }
     Table::of(&rows)

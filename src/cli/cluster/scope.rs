@@ -97,8 +97,6 @@ impl Scope {
             ..ClusterFilter::default()
         };
         let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
-        let mut clusters = fetch_all(server, request).await?;
-        clusters.retain(|cluster| !cluster.is_own_registration());
-        Ok(clusters)
+        fetch_all(server, request).await
     }
 }

@@ -3,7 +3,6 @@
 use muster_proto::v1::DescribeIncidentResponse;
 use muster_text::{format_duration, shorten};
 use muster_views::cluster::Cluster;
-use muster_views::condition::title_for_people;
 use muster_views::incident::{Incident, IncidentList, Topic};
 use muster_views::label::marked_labels;
 use prost_types::Timestamp;
@@ -43,7 +42,7 @@ fn own_title(incident: &Incident) -> Option<&String> {
 }
 
 fn problem_text(incident: &Incident) -> String {
-    let problem = title_for_people(&incident.problem);
+    let problem = incident.problem.as_str();
     match own_title(incident) {
         Some(title) if incident.works_again => format!("works again (was: {title})"),
         Some(title) => title.clone(),

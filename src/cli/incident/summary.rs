@@ -10,7 +10,7 @@ use muster_views::incident::{Incident, IncidentList, Severity};
 use crate::format::relative_time::milliseconds_between;
 use crate::status::StatusProblem;
 
-/// The rest of such an alert's name says what the cluster is, such as `Lost`.
+/// The rest of such an alert's name says what the cluster is, such as `Unknown`.
 const CLUSTER_ALERT: &str = "MusterCluster";
 
 /// The most severe first. Takes those of the `findings` that describe an incident, and shows them with it.
@@ -76,11 +76,8 @@ fn problem(
 
 /// Such as `2 clusters are UNKNOWN`, in the words of `muster incident list`.
 fn clusters_text(count: u64, state: &str) -> String {
-    let (clusters, are, were) =
-        if count == 1 { ("cluster", "is", "was") } else { ("clusters", "are", "were") };
+    let (clusters, are) = if count == 1 { ("cluster", "is") } else { ("clusters", "are") };
     match state {
-        "Silent" => format!("{count} {clusters} {were} NEVER HEARD"),
-        "Missing" | "Lost" | "Unobserved" => format!("{count} {clusters} {are} UNKNOWN"),
         "Rejected" => format!("{count} {clusters} sent a WRONG SECRET"),
         _ => format!("{count} {clusters} {are} {}", state.to_uppercase()),
     }

@@ -20,7 +20,7 @@ pub(super) struct Settings {
     /// Name of the silence. Without other clusters, it is also the ID of its one cluster. For a new
     /// silence with a selector or `--cluster`, it is optional.
     #[arg(value_name = "NAME", required_unless_present_any = ["selector", "region", "tier", "label", "cluster"])]
-    name: Option<String>,
+    pub(super) name: Option<String>,
     /// IDs of single clusters, instead of a selector. Without `--at` or `--schedule`, other clusters
     /// with a silence of this name keep it.
     #[arg(value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
@@ -35,8 +35,8 @@ pub(super) struct Settings {
     /// Reason for other operators.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Count downtime during the silence as maintenance, which does not lower the availability. A new
-    /// silence does, unless you give `--maintenance=false`.
+    /// Count an outage that begins during the silence as maintenance, which does not lower the
+    /// availability. A new silence does, unless you give `--maintenance=false`.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     maintenance: Option<bool>,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub(super) struct Settings {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("duration", |flag| flag.required_unless_present("until")))]
+#[command(mut_arg("duration", |flag| flag.required_unless_present_any(["until", "permanent"])))]
 pub(crate) struct Create {
     #[command(flatten)]
     settings: Settings,
@@ -60,16 +60,12 @@ impl Create {
 
 impl Settings {
     /// A single `--cluster` names the silence too.
-    pub(super) fn name(&self) -> Option<&str> {
+    fn name(&self) -> Option<&str> {
         let only_cluster = if self.cluster.len() == 1 { self.cluster.first() } else { None };
         self.name.as_ref().or(only_cluster).map(String::as_str)
     }
 
-    pub(super) fn has_default_name(&self) -> bool {
-        self.name.is_none()
-    }
-
-    pub(super) fn ids(&self) -> Vec<String> {
+    fn ids(&self) -> Vec<String> {
         self.cluster.iter().chain(&self.ids).cloned().collect()
     }
 
@@ -89,11 +85,7 @@ impl Settings {
         }
     }
 
-    pub(super) async fn create(
-        mut self,
-        server: &Server,
-        invocation: &Invocation,
-    ) -> Result<(), Failure> {
+    async fn create(mut self, server: &Server, invocation: &Invocation) -> Result<(), Failure> {
         self.times.use_zones(&invocation.environment, None);
         let name = self.name().map_or_else(generated_name, str::to_owned);
         let name_as_id = ClusterFilter { ids: vec![name.clone()], ..ClusterFilter::default() };

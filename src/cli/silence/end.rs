@@ -9,7 +9,7 @@ use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::plan::plan_of;
-use super::{check_registered, fetch, scripts, unknown_silence};
+use super::unknown_silence;
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::effects::EffectJson;
@@ -19,51 +19,44 @@ use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct End {
-    #[command(flatten)]
-    target: Target,
-    /// Also delete the schedule, so that the silence does not start again.
-    #[arg(long, conflicts_with = "cluster")]
-    delete: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Target {
-    /// Name of the silence, or the ID of a silenced cluster.
-    #[arg(required_unless_present = "cluster")]
-    name: Option<String>,
-    /// End the named silence only for these clusters, and succeed if it is already over. Without a
-    /// name, end all your silences that were started at once for them and have an end. If a cluster
-    /// has none of yours, somebody else's maintenance ends, after a question at a terminal.
+    /// Name of the silence.
+    name: String,
+    /// End the silence only for these clusters, and succeed if it is already over.
     #[arg(long, value_name = "ID")]
     cluster: Vec<String>,
+    /// End the silence of this colleague, as `muster silence list` names them, instead of your own.
+    #[arg(long, value_name = "PRINCIPAL")]
+    author: Option<String>,
     #[command(flatten)]
     options: ChangeOptions,
 }
 
 impl End {
-    /// `muster silence delete` is the same command with `--delete`.
-    pub(super) fn with_schedule(target: Target) -> End {
-        End { target, delete: true }
+    pub(super) async fn end(self, invocation: &Invocation) -> Result<(), Failure> {
+        self.run(invocation, EndSilenceRequest::default()).await
     }
 
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let Target { name, mut cluster, options } = self.target;
+    pub(super) async fn delete(self, invocation: &Invocation) -> Result<(), Failure> {
+        self.run(
+            invocation,
+            EndSilenceRequest { delete_schedule: true, ..EndSilenceRequest::default() },
+        )
+        .await
+    }
+
+    async fn run(self, invocation: &Invocation, request: EndSilenceRequest) -> Result<(), Failure> {
+        let End { name, mut cluster, author, options } = self;
+        if name.is_empty() {
+            return Err(Failure::new("the name of the silence is empty").exit(Exit::Usage));
+        }
         let server = options.remote.connect_for_plan(invocation).await?;
         split_ids(&server, &mut cluster).await;
-        match name.as_deref() {
-            None => check_registered(&server, &cluster).await?,
-            // An unset variable of a script must not end the silence of a colleague.
-            Some("") if !cluster.is_empty() => {
-                return Err(Failure::new("the name of the silence is empty").exit(Exit::Usage));
-            }
-            Some(_) => {}
-        }
 
         let request = EndSilenceRequest {
-            name: name.unwrap_or_default(),
+            name,
             clusters: cluster,
-            delete_schedule: self.delete,
-            ..EndSilenceRequest::default()
+            author: author.unwrap_or_default(),
+            ..request
         };
         if request.clusters.is_empty() {
             end_by_name(&server, request, &options).await
@@ -90,13 +83,6 @@ async fn end_by_name(
 ) -> Result<(), Failure> {
     let mut result = dry_run(server, &request).await?;
     let plan = plan_of(&result);
-    let caller = fetch(server, &request.name).await?.caller;
-    let authors: BTreeSet<_> = result.previous.iter().map(|it| it.author.as_str()).collect();
-    for author in authors.into_iter().filter(|it| !it.is_empty() && *it != caller) {
-        output::write_stderr_line(&format!(
-            "note: you have no such silence, so this concerns that of {author}"
-        ));
-    }
     if !options.dry_run {
         output::write_stderr(&effects::text(&plan.effects));
         result = send(server, request).await?;
@@ -121,7 +107,11 @@ async fn end_by_name(
 
 fn ended_text(ended: &MaintenanceWindow, recurs: bool, options: &ChangeOptions) -> String {
     let (done, planned, detail) = if recurs {
-        ("ended", "would end", " until its next start; --delete removes it permanently")
+        (
+            "ended",
+            "would end",
+            " until its next start; muster silence delete removes it permanently",
+        )
     } else if !ended.schedule.is_empty() {
         ("deleted", "would delete", " with its schedule")
     } else if ended.waiting {
@@ -143,26 +133,11 @@ async fn end_for_clusters(
     let preview = dry_run(server, &request).await?;
     let plan = plan_of(&preview);
     if plan.clusters == 0 {
-        if request.name.is_empty() {
-            scripts::check_nothing_planned(server, &request.clusters).await?;
-        }
         output::write_stderr_line("note: no silence was ended");
     }
     if options.dry_run {
         name_ended("would end", &preview);
         return options.print("would change", &plan);
-    }
-
-    let caller = fetch(server, "").await?.caller;
-    if let Some(other) =
-        preview.previous.iter().find(|it| !it.author.is_empty() && it.author != caller)
-    {
-        let ids = other.clusters.join(", ");
-        let name = shown_name(other);
-        let author = by_author(&other.author);
-        options.ask_or_warn(&format!(
-            "you have no such silence of {ids}, so this ends the silence {name:?}{author}"
-        ))?;
     }
 
     let action = format!("end a silence of {}", plan.text());
@@ -195,11 +170,11 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
     };
     let failure = fleet_failure(server, "cannot end a silence at", &status);
     if status.code() == Code::NotFound && request.clusters.is_empty() {
-        // The name may be that of a cluster, which a selector or a schedule covers.
+        // The name may be the ID of a cluster that has other silences.
         let by_id = EndSilenceRequest {
             clusters: vec![request.name.clone()],
             dry_run: true,
-            ..<_>::default()
+            ..request.clone()
         };
         let remaining = plan_of(&call(server, &by_id).await.unwrap_or_default()).effects.warnings;
         Err(remaining
@@ -208,7 +183,7 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
     } else if status.message().contains("only for all its clusters") {
         Err(failure.hint("to end it for all of them, omit --cluster"))
     } else if status.code() == Code::InvalidArgument && request.clusters.is_empty() {
-        Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, add --delete"))
+        Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, use muster silence delete"))
     } else {
         Err(failure)
     }

@@ -12,7 +12,6 @@ use muster_views::urgency;
 use prost_types::Timestamp;
 use serde::Serialize;
 
-use super::scripts::{ReleasedJson, released_entries, released_json};
 use crate::arguments::listing::Listing;
 use crate::format::changes::Settings;
 use crate::format::go_format::time_json;
@@ -27,8 +26,6 @@ pub(super) struct Silences {
 
 #[derive(Serialize)]
 pub(super) struct SilencesJson {
-    #[serde(flatten)]
-    released: ReleasedJson,
     silences: Vec<SilenceJson>,
     clusters: u64,
 }
@@ -37,21 +34,19 @@ impl Silences {
     pub(super) fn listing(mut self) -> Listing {
         let json = output::to_json(self.json());
         self.entries.sort_by_key(urgency::of_maintenance);
-        let entries = released_entries(&self.entries);
 
         // For a pipe, the planned silences get the same columns as the others.
-        let rows = running_table(&entries, self.summary.time.as_ref()).rows();
+        let rows = running_table(&self.entries, self.summary.time.as_ref()).rows();
         let mut names: Vec<String> =
             self.entries.iter().map(|it| shown_name(it).to_owned()).collect();
         names.sort();
         names.dedup();
-        let text = tables(&entries, &self.summary);
+        let text = tables(&self.entries, &self.summary);
         Listing { names, text, rows, json }
     }
 
     pub(super) fn json(&self) -> SilencesJson {
         SilencesJson {
-            released: released_json(&self.entries),
             silences: self.entries.iter().map(silence_json).collect(),
             clusters: self.summary.in_maintenance,
         }
@@ -153,7 +148,7 @@ fn duration_ms(silence: &MaintenanceWindow) -> u64 {
 }
 
 #[derive(Serialize)]
-pub(super) struct SilenceJson {
+struct SilenceJson {
     name: String,
     author: String,
     selector: String,
@@ -169,7 +164,7 @@ pub(super) struct SilenceJson {
     next_start: Option<String>,
 }
 
-pub(super) fn silence_json(silence: &MaintenanceWindow) -> SilenceJson {
+fn silence_json(silence: &MaintenanceWindow) -> SilenceJson {
     SilenceJson {
         name: shown_name(silence).to_owned(),
         author: silence.author.clone(),
@@ -242,8 +237,8 @@ mod tests {
         "#]]
         .assert_eq(&tables(&entries, &summary));
         let json = output::to_json(Silences { entries, summary }.json());
-        assert_eq!(json["maintenance"][0]["next_start"], Value::Null);
-        assert_eq!(json["maintenance"][1]["next_start"], "2021-05-22T02:00:00+02:00");
-        assert_eq!(json["single_clusters"][0]["id"], "lab");
+        assert_eq!(json["silences"][0]["next_start"], Value::Null);
+        assert_eq!(json["silences"][1]["next_start"], "2021-05-22T02:00:00+02:00");
+        assert_eq!(json["silences"][2]["ids"][0], "lab");
     }
 }

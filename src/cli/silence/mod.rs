@@ -4,7 +4,7 @@ mod create;
 mod end;
 mod format;
 mod plan;
-mod scripts;
+mod result;
 mod selection;
 pub(crate) mod times;
 mod update;
@@ -17,11 +17,12 @@ use muster_proto::v1::{
 use muster_state::selector::Selector;
 use muster_system::saturating_cast;
 use muster_views::cluster::Cluster;
+use muster_views::shell::quote;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
 
 use self::create::Create;
-use self::end::{End, Target};
+use self::end::End;
 use self::format::Silences;
 use self::update::Update;
 use crate::arguments::listing::ListOptions;
@@ -45,7 +46,7 @@ pub(crate) enum Silence {
     Describe(Describe),
     /// Silence single clusters, or those that a selector matches: now, later, or on a schedule.
     ///
-    /// Problems are only notified if they remain after the end. An existing silence with the same name
+    /// Problems are only notified if they remain after the end. Your own silence with the same name
     /// is replaced, and all others stay as they are.
     Create(Box<Create>),
     /// Change the given settings of a silence, and keep the others.
@@ -58,7 +59,7 @@ pub(crate) enum Silence {
     /// End or cancel a silence. For a recurring silence, only the current occurrence ends.
     End(End),
     /// End a silence, and delete its schedule.
-    Delete(Target),
+    Delete(End),
 }
 
 #[derive(Debug, Args)]
@@ -83,8 +84,8 @@ pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(),
         Silence::Describe(command) => return command.run(invocation).await,
         Silence::Create(command) => Box::pin(command.run(invocation)).await,
         Silence::Update(command) => Box::pin(command.run(invocation)).await,
-        Silence::End(command) => Box::pin(command.run(invocation)).await,
-        Silence::Delete(command) => Box::pin(End::with_schedule(command).run(invocation)).await,
+        Silence::End(command) => Box::pin(command.end(invocation)).await,
+        Silence::Delete(command) => Box::pin(command.delete(invocation)).await,
     };
     change.map_err(|failure| failure.of_change_by("onCall"))
 }
@@ -145,6 +146,11 @@ async fn fetch_listing(server: &Server, name: &str) -> Result<Silences, Failure>
 
 async fn unknown_silence(server: &Server, name: &str) -> Failure {
     let all = fetch(server, "").await.unwrap_or_default().silences;
+    if let Some(other) = all.iter().find(|it| shown_name(it) == name && !it.author.is_empty()) {
+        return Failure::new(format!("the silence {name:?} belongs to {}", other.author))
+            .hint(format!("if you mean that one, add --author {}", quote(&other.author)));
+    }
+
     let names: Vec<String> = all.iter().map(|it| shown_name(it).to_owned()).collect();
     let failure = Failure::new(format!("there is no silence {name:?}"));
     no_match::unknown_name(failure, "silence", name, names.iter())

@@ -6,7 +6,7 @@ use muster_views::silences::by_author;
 
 use super::create::Settings;
 use super::format::settings;
-use super::{check_registered, scripts};
+use super::{check_registered, result};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::cluster::change::Plan;
@@ -40,7 +40,7 @@ impl Settings {
                 if let Some(warning) = loss {
                     output::write_stderr_line(&format!("warning: {warning}"));
                 }
-                let is_broad = scripts::needs_confirmation(&request, &preview);
+                let is_broad = result::needs_confirmation(&request, &preview);
                 (asks && is_broad).then(|| format!("This will silence {}", plan.text()))
             }
         };
@@ -56,7 +56,7 @@ impl Settings {
         } else {
             SilenceResult { effects: preview.effects, ..send(server, request).await? }
         };
-        scripts::print_result(options, &done, self.times.zone())
+        result::print_result(options, &done, self.times.zone())
     }
 
     fn show_settings(&self, preview: &SilenceResult) {
@@ -71,7 +71,7 @@ impl Settings {
 
 pub(super) fn plan_of(result: &SilenceResult) -> Plan {
     let effects = result.effects.clone().unwrap_or_default();
-    Plan { clusters: result.clusters, ids: result.ids.clone(), effects, ..Plan::default() }
+    Plan { clusters: result.clusters, ids: result.ids.clone(), effects }
 }
 
 /// What to ask if some cluster would be silenced for less time than before.

@@ -33,6 +33,9 @@ pub(super) struct Times {
     /// next occurrence.
     #[arg(long, value_name = "TIME")]
     until: Option<TimeInput>,
+    /// Give the silence no end. It must have IDs and start now, and does not count as maintenance.
+    #[arg(long, conflicts_with_all = ["duration", "until", "at", "schedule"])]
+    permanent: bool,
     /// Start the silence at each time of this cron expression, with the fields minute, hour, day
     /// of the month, month and weekday: `0 2 * * SAT` is each Saturday at 02:00, `0 2 * * SAT#2` the
     /// second Saturday of each month, and `0 2 L * *` its last day.
@@ -144,7 +147,10 @@ impl Times {
         };
         SetSilenceRequest {
             start,
-            length: end.map(Length::End).or(self.duration),
+            length: end
+                .map(Length::End)
+                .or(self.duration)
+                .or(self.permanent.then_some(Length::Permanent(true))),
             schedule: self.schedule.clone(),
             time_zone: kept_zone.map(|it| it.name().to_owned()),
             ..SetSilenceRequest::default()

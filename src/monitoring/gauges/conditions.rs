@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
+use muster_state::State;
 use muster_state::fleet::health::timeline::Liveness;
-use muster_state::{LogTime, State};
 
 /// The label values of one series, with its number of clusters.
 type Counts<Value, const N: usize> = BTreeMap<[Value; N], u64>;
 
-pub(super) fn publish_conditions(state: &State, now: LogTime) {
-    for (labels, clusters) in conditions(state, now) {
+pub(super) fn publish_conditions(state: &State) {
+    for (labels, clusters) in conditions(state) {
         let [condition, component, region] = labels.map(str::to_owned);
         gauge!(
             "muster_cluster_conditions",
@@ -23,14 +23,13 @@ pub(super) fn publish_conditions(state: &State, now: LogTime) {
     }
 }
 
-fn conditions(state: &State, now: LogTime) -> Counts<&str, 3> {
-    let evaluator = state.evaluator();
+fn conditions(state: &State) -> Counts<&str, 3> {
     let mut counts = Counts::new();
     for (_, cluster) in state.fleet().iter().filter(|(id, it)| !it.is_own_registration(id)) {
-        let is_planned = || evaluator.maintenance_end(cluster, now).is_some();
-        let (condition, component) = match cluster.health.timeline().liveness() {
+        let timeline = cluster.health.timeline();
+        let (condition, component) = match timeline.liveness() {
             Liveness::Up => ("up", ""),
-            Liveness::Down(_) | Liveness::Absent if is_planned() => ("planned", ""),
+            Liveness::Down(_) | Liveness::Absent if timeline.is_planned() => ("planned", ""),
             Liveness::Down(component) => ("down", component.name()),
             Liveness::Absent | Liveness::Excused => ("unknown", ""),
         };

@@ -22,7 +22,7 @@ pub(super) fn publish_incidents(state: &State) {
     }
 
     for incident in state.incidents().open() {
-        let alert = ProblemDescription::of(incident.problem().kind()).alert;
+        let alert = ProblemDescription::of_event(incident.problem()).alert;
         let series = (alert, incident.severity(), incident.acknowledgement().is_some());
         counts.entry(series).and_modify(|count| *count += 1);
     }

@@ -1,5 +1,5 @@
-//! Counts the incidents about outages, with the labels by which alerts are routed. Each such incident of a
-//! cluster is in one series until it ends, so that the alert rules need not decide anything.
+//! Counts the incidents about outages by region, tier and component. Each such incident of a cluster is in one
+//! series until it ends.
 
 use metrics::gauge;
 use muster_log::{FleetEventKind, IncidentKind};

@@ -83,7 +83,7 @@ impl ScannedGauges {
             gauge!("muster_fleet_metrics_current").set(u8::from(is_current));
             publish_incidents(state);
             publish_outages(state);
-            publish_conditions(state, now);
+            publish_conditions(state);
             scan(state, now).publish(self);
             self.versions.refresh(state);
         });

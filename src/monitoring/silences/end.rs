@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use muster_log::Rejection;
 use muster_state::LogTime;
 use muster_state::fleet::silence::Silence;
-use muster_state::monitoring::silences::lookup::{Reference, find_meant};
 use muster_state::rejection::invalid;
 
-use super::{Sender, SilencePlan, has_own, part_for, require};
+use super::{Choice, Sender, SilencePlan, part_for};
 
-/// A request with a name, with clusters, or with both.
 #[derive(Debug)]
 pub struct Ending {
     pub name: String,
+    pub choice: Choice,
+    /// Empty for all clusters of the silence.
     pub clusters: BTreeSet<String>,
-    pub version: Option<String>,
     pub deletes_schedule: bool,
 }
 
@@ -28,61 +27,34 @@ impl Ending {
         of_cluster: impl Fn(&str) -> Vec<Silence>,
         sender: Sender<'_>,
     ) -> Result<SilencePlan, Rejection> {
-        let immediate =
-            |id: &str| of_cluster(id).into_iter().filter(Silence::is_immediate).collect::<Vec<_>>();
         let mut plan = SilencePlan::default();
         if self.clusters.is_empty() {
-            let meant = match &self.version {
-                Some(version) => {
-                    require(&self.name, named, Reference::Version(version), sender.name)?
-                }
-                None => self.find_by_name(named, &immediate(&self.name), sender.name)?,
-            };
-            for silence in meant {
+            for silence in self.choice.find(&self.name, named, sender.name)? {
                 self.end_whole(&mut plan, silence, sender.now);
             }
             if plan.changes.is_empty() {
                 return Err(invalid("silence", "it is not running, and can only be deleted"));
             }
-        } else if self.name.is_empty() {
-            for id in &self.clusters {
-                for silence in find_meant(&immediate(id), Reference::Cluster, sender.name) {
-                    plan.end(silence.clone(), None);
-                }
+            return Ok(plan);
+        }
+
+        let mut is_planned_meant = false;
+        for id in &self.clusters {
+            let mut running = of_cluster(id);
+            running.retain(|it| {
+                it.shown_name() == self.name && self.choice.has_author_of(it, sender.name)
+            });
+            let (immediate, planned): (Vec<_>, Vec<_>) =
+                running.into_iter().partition(Silence::is_immediate);
+            is_planned_meant |= immediate.is_empty() && !planned.is_empty();
+            for silence in immediate {
+                plan.end(silence, None);
             }
-        } else {
-            let only_own = has_own(named, sender.name);
-            let mut is_planned_meant = false;
-            for id in &self.clusters {
-                let mut running = of_cluster(id);
-                running.retain(|it| it.shown_name() == self.name && it.end().is_some());
-                running.retain(|it| it.may_belong_to(sender.name) || !only_own);
-                match running.iter().find(|it| it.is_immediate()) {
-                    Some(silence) => plan.end(silence.clone(), None),
-                    None => is_planned_meant |= !running.is_empty(),
-                }
-            }
-            if is_planned_meant && let Some(planned) = named.iter().find(|it| !it.is_immediate()) {
-                self.end_part(&mut plan, planned, sender.now)?;
-            }
+        }
+        if is_planned_meant && let Some(planned) = named.iter().find(|it| !it.is_immediate()) {
+            self.end_part(&mut plan, planned, sender.now)?;
         }
         Ok(plan)
-    }
-
-    /// The name can also be the ID of a cluster, which has the silences `of_cluster`. The caller's own
-    /// silences come first, because that ID may be the default name of a colleague's silence.
-    fn find_by_name(
-        &self,
-        named: &[Silence],
-        of_cluster: &[Silence],
-        caller: &str,
-    ) -> Result<Vec<Silence>, Rejection> {
-        let by_id = require(&self.name, of_cluster, Reference::ClusterAsName, caller);
-        let Ok(by_name) = require(&self.name, named, Reference::End, caller) else { return by_id };
-        match by_id {
-            Ok(by_id) if has_own(&by_id, caller) && !has_own(&by_name, caller) => Ok(by_id),
-            _ => Ok(by_name),
-        }
     }
 
     fn end_whole(&self, plan: &mut SilencePlan, old: Silence, now: LogTime) {

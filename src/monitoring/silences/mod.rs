@@ -1,16 +1,16 @@
 //! Turns a request about a silence into changes of the stored ones.
 
+mod choice;
 mod end;
 mod set;
 mod times;
 
 use std::collections::BTreeSet;
 
-use muster_log::{Rejection, RejectionKind};
+use muster_state::LogTime;
 use muster_state::fleet::silence::Silence;
-use muster_state::monitoring::silences::lookup::{Reference, find_meant};
-use muster_state::{LogTime, rejection};
 
+pub use self::choice::Choice;
 pub use self::end::Ending;
 pub use self::set::{Edit, RECURRING_NAME};
 pub use self::times::{Length, kept_occurrence};
@@ -72,27 +72,6 @@ impl SilencePlan {
         let silences = self.changes.iter().filter_map(|it| it.new.as_ref().or(it.old.as_ref()));
         silences.flat_map(Silence::ids).map(String::as_str).collect()
     }
-}
-
-/// As [`find_meant`], but fails if there is no such silence.
-fn require(
-    name: &str,
-    candidates: &[Silence],
-    reference: Reference<'_>,
-    caller: &str,
-) -> Result<Vec<Silence>, Rejection> {
-    let found = find_meant(candidates, reference, caller);
-    if !found.is_empty() {
-        Ok(found.into_iter().cloned().collect())
-    } else if let Reference::Version(_) = reference {
-        Err(rejection::with_subject(RejectionKind::VersionDiffers, "silence"))
-    } else {
-        Err(rejection::with_subject(RejectionKind::MaintenanceUnknown, name))
-    }
-}
-
-fn has_own(silences: &[Silence], caller: &str) -> bool {
-    silences.iter().any(|it| it.may_belong_to(caller))
 }
 
 /// The entry for only some of its clusters; `None` if that leaves none.

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use muster_log::Rejection;
 use muster_state::LogTime;
 use muster_state::fleet::silence::{Silence, Target, Times};
-use muster_state::monitoring::silences::lookup::Reference;
 use muster_state::rejection::invalid;
 
-use super::{Change, Length, Sender, SilencePlan, has_own, part_for, require};
+use super::{Change, Choice, Length, Sender, SilencePlan, part_for};
 
 pub const RECURRING_NAME: &str = "a recurring maintenance already has this name; use another name, or delete that maintenance first";
 
@@ -18,7 +17,8 @@ pub struct Edit {
     pub name: String,
     /// Whether the silence must exist.
     pub is_update: bool,
-    pub version: Option<String>,
+    /// Which silence an update changes.
+    pub choice: Choice,
     pub target: Option<Target>,
     pub added: Vec<String>,
     pub removed: Vec<String>,
@@ -49,7 +49,8 @@ impl Edit {
         } else if self.needs_planning() {
             let ids = entries.iter().flat_map(|it| it.ids().to_vec()).collect();
             let new = self.with_target(self.apply_to(&longest.for_clusters(ids), sender.now)?)?;
-            plan = store(self.beside_colleague(new, named, sender.name), entries, sender.now);
+            check_name_is_free(named, &new.author)?;
+            plan = store(new, entries, sender.now);
         } else {
             plan = self.update_immediate(&entries, longest, sender.now)?;
         }
@@ -58,15 +59,14 @@ impl Edit {
 
     /// The entries that an update changes.
     pub fn meant(&self, named: &[Silence], caller: &str) -> Result<Vec<Silence>, Rejection> {
-        if let Some(version) = &self.version {
-            return require(&self.name, named, Reference::Version(version), caller);
-        }
-        let mut candidates = named.to_vec();
-        if self.needs_planning() || self.edits_list() {
-            candidates.retain(|it| !it.name.is_empty());
-        }
-        let suits_planned = self.needs_planning() || self.cron.is_some();
-        require(&self.name, &candidates, Reference::Change { suits_planned }, caller)
+        let mut entries = self.choice.find(&self.name, named, caller)?;
+
+        // An author can have an immediate and a planned silence with one name.
+        let suits_immediate = !self.needs_planning() && self.cron.is_none();
+        prefer(&mut entries, |it| it.is_immediate() == suits_immediate);
+        // One that was stored without a name only goes by the ID of its cluster.
+        prefer(&mut entries, |it| !it.name.is_empty());
+        Ok(entries)
     }
 
     /// Whether the request has something that an immediate silence cannot have.
@@ -88,6 +88,8 @@ impl Edit {
     }
 
     fn create(&self, named: &[Silence], sender: Sender<'_>) -> Result<SilencePlan, Rejection> {
+        check_name_is_free(named, sender.name)?;
+
         let now = sender.now;
         let replaced = self.replaced_entries(named, sender.name);
         let mut end = now;
@@ -113,33 +115,13 @@ impl Edit {
             }
             new = super::kept_occurrence(old, new, now);
         }
-        Ok(store(self.beside_colleague(new, named, sender.name), replaced, now))
-    }
-
-    /// Whether the caller means a colleague's silence: they have chosen its name, and have none of
-    /// that name themselves. The ID of the only cluster is a default, and no choice.
-    fn names_colleagues(&self, named: &[Silence], caller: &str) -> bool {
-        let is_default_name = self.chosen_ids().into_iter().eq([&self.name]);
-        !is_default_name && !has_own(named, caller)
-    }
-
-    /// Only one planned silence can have a name. If a colleague's has it and is not meant, the `new`
-    /// one gets the name of its author as a suffix.
-    fn beside_colleague(&self, new: Silence, named: &[Silence], caller: &str) -> Silence {
-        let is_taken = named.iter().any(|it| !it.is_immediate() && !it.may_belong_to(caller));
-        if new.is_immediate() || !is_taken || self.names_colleagues(named, caller) {
-            return new;
-        }
-        let author = caller.split_once(':').map_or(caller, |(_, name)| name);
-        Silence { name: format!("{}-{author}", new.name), ..new }
+        Ok(store(new, replaced, now))
     }
 
     /// An immediate silence replaces only what its own clusters store, so that a script can start
     /// it for one cluster after the other.
     fn replaced_entries(&self, named: &[Silence], caller: &str) -> Vec<Silence> {
-        let takes_over = self.needs_planning() && self.names_colleagues(named, caller);
-        let same_name = named.iter().filter(|it| it.name == self.name);
-        let same_name = same_name.filter(|it| it.may_belong_to(caller) || takes_over);
+        let same_name = named.iter().filter(|it| it.name == self.name && it.may_belong_to(caller));
         if self.needs_planning() {
             return same_name.cloned().collect();
         }
@@ -187,10 +169,12 @@ impl Edit {
     fn apply_to(&self, old: &Silence, now: LogTime) -> Result<Silence, Rejection> {
         let mut new = self.with_times(old, now)?;
         new.reason = self.reason.clone().unwrap_or(new.reason);
-        new.is_maintenance = self.is_maintenance.unwrap_or(new.is_maintenance);
-        if !new.has_name_of(old) {
-            // Without a name, it would replace the cluster's other silence that has none.
-            new.name.clone_from(&self.name);
+        new.name.clone_from(&self.name);
+
+        let is_permanent = new.end().is_none();
+        new.is_maintenance = self.is_maintenance.unwrap_or(new.is_maintenance && !is_permanent);
+        if new.is_maintenance && is_permanent {
+            return Err(invalid("end", "a maintenance needs one"));
         }
         Ok(new)
     }
@@ -225,6 +209,21 @@ impl Edit {
             return Err(invalid("clusters", "none would remain; end the silence instead"));
         }
         Ok(ids)
+    }
+}
+
+/// Only one planned silence can have a name.
+fn check_name_is_free(named: &[Silence], author: &str) -> Result<(), Rejection> {
+    if named.iter().any(|it| !it.is_immediate() && !it.may_belong_to(author)) {
+        return Err(invalid("name", "a colleague's planned silence has it; use another one"));
+    }
+    Ok(())
+}
+
+/// Keeps only the preferred entries, unless there are none.
+fn prefer(entries: &mut Vec<Silence>, is_preferred: impl Fn(&Silence) -> bool) {
+    if entries.iter().any(&is_preferred) {
+        entries.retain(is_preferred);
     }
 }
 

@@ -21,13 +21,26 @@ pub enum Length {
     Until(LogTime),
     For(Duration),
     LongerBy(Duration),
+    Permanent,
 }
 
 impl Edit {
     pub(super) fn with_times(&self, old: &Silence, now: LogTime) -> Result<Silence, Rejection> {
-        if old.end().is_none() && matches!(self.length, Length::Unchanged | Length::LongerBy(_)) {
-            return Ok(old.clone());
+        let is_permanent = match self.length {
+            Length::Permanent => true,
+            Length::Unchanged | Length::LongerBy(_) => old.end().is_none(),
+            Length::Until(_) | Length::For(_) => false,
+        };
+        if is_permanent {
+            if self.needs_planning() || !old.is_immediate() {
+                return Err(invalid(
+                    "end",
+                    "a silence with a selector, a start or a schedule needs one",
+                ));
+            }
+            return Ok(old.between(old.start(), LogTime::MAX, now));
         }
+
         let mut new = old.clone();
         if self.needs_planning() || !old.is_immediate() {
             let occurrence = Occurrence { start: now, end: now, is_waiting: true };
@@ -63,7 +76,7 @@ impl Edit {
             (Length::For(duration), _) => duration,
             (_, Some(schedule)) => schedule.duration,
             (Length::LongerBy(duration), None) => single + duration,
-            (Length::Unchanged | Length::Until(_), None) => single,
+            (Length::Unchanged | Length::Until(_) | Length::Permanent, None) => single,
         };
         (!cron.is_empty()).then_some(Schedule { cron, duration })
     }
@@ -73,7 +86,7 @@ impl Edit {
         let old_length = old_end - old_start.known().unwrap_or(now);
         let moved_end = self.start.map_or(old_end, |start| start + old_length);
         let end = match self.length {
-            Length::Unchanged => moved_end,
+            Length::Unchanged | Length::Permanent => moved_end,
             Length::Until(end) => end,
             Length::For(duration) => self.start.unwrap_or(old_start.max(now)) + duration,
             Length::LongerBy(duration) => moved_end + duration,
@@ -86,7 +99,9 @@ impl Edit {
         let end = match self.length {
             Length::Until(end) => end,
             Length::LongerBy(duration) if old.recurs() => new.lasts_until() + duration,
-            Length::Unchanged | Length::For(_) | Length::LongerBy(_) => new.lasts_until(),
+            Length::Unchanged | Length::For(_) | Length::LongerBy(_) | Length::Permanent => {
+                new.lasts_until()
+            }
         };
         (new.start(), end)
     }

@@ -26,7 +26,7 @@ pub struct Event {
     pub suppressed: Option<Suppression>,
     /// The ID of the incident that the event opens, changes or resolves.
     pub incident: Option<u64>,
-    /// For how long the problem has lasted, or for how long a silence will last.
+    /// For how long the problem has lasted, or for how long a silence will last. A permanent one has zero.
     pub duration: Duration,
     pub details: Details,
 }

@@ -36,7 +36,7 @@ pub fn all_kinds() -> impl Iterator<Item = FleetEventKind> {
     (1..=i32::from(u8::MAX)).filter_map(|number| FleetEventKind::try_from(number).ok())
 }
 
-/// The name of a kind, such as `ClusterLost`.
+/// The name of a stored kind, such as `ClusterRecovered`.
 pub fn kind_name(kind: FleetEventKind) -> String {
     let name = kind.as_str_name();
     let words = name.strip_prefix("FLEET_EVENT_KIND_").unwrap_or(name).split('_');

@@ -6,6 +6,7 @@
 mod certificate;
 mod details;
 mod event;
+mod history;
 mod ids;
 mod kinds;
 mod outage;
@@ -20,6 +21,7 @@ use muster_log::{FleetEvent, FleetEventKind, FleetEventRecords, MonitoringRecord
 pub use self::certificate::Certificate;
 pub use self::details::{Closure, Details};
 pub use self::event::{Event, Suppression};
+pub use self::history::{CLUSTER_UNKNOWN, type_names};
 pub use self::ids::{event_id, parse_event_id};
 pub use self::kinds::{all_kinds, is_about_cluster, kind_name, kind_words, severity_name};
 pub use self::outage::{Outage, OutageStage};

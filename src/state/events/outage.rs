@@ -91,6 +91,11 @@ impl Outage {
         Outage { stage, ..Outage::default() }
     }
 
+    /// Whether the cluster is known not to work. Otherwise, it is unknown.
+    pub fn is_down(&self) -> bool {
+        self.stage == OutageStage::Down || self.problem.is_some()
+    }
+
     /// Whether the cluster is MISSING or LOST without having reported a failure.
     pub fn is_absence(&self) -> bool {
         matches!(self.stage, OutageStage::Missing | OutageStage::Lost) && self.problem.is_none()

@@ -120,6 +120,8 @@ impl IncidentHandler<'_> {
         if !self.entry.has(Feature::Conditions) {
             incident.reported_labels.clear();
         }
+        incident.has_single_alert =
+            kind == IncidentKind::ClusterUnheard && self.entry.has(Feature::SingleAlerts);
         self.incidents.insert(incident);
         id
     }

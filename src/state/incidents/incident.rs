@@ -41,6 +41,9 @@ pub struct Incident {
     pub troubles: Vec<Trouble>,
     /// The current problem, if it has changed since the last start without notifying anybody.
     pub latest_problem: Option<Event>,
+    /// The outage has one alert at a time. That of an earlier feature level keeps the alerts for its stages,
+    /// which would otherwise never end.
+    pub has_single_alert: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -21,6 +21,7 @@ impl Incident {
             reported_labels: record.reported_labels,
             updates: record.updates.into_iter().map(IncidentUpdate::load).collect(),
             merged: record.merged,
+            has_single_alert: record.has_single_alert,
             troubles: record.troubles.iter().map(|name| Trouble::named(name)).collect(),
             latest_problem: record.latest_problem.map(Event::load),
         }
@@ -37,6 +38,7 @@ impl Incident {
             reported_labels: self.reported_labels,
             updates: self.updates.into_iter().map(IncidentUpdate::into_record).collect(),
             merged: self.merged,
+            has_single_alert: self.has_single_alert,
             troubles: self.troubles.iter().map(|trouble| trouble.name().to_owned()).collect(),
             latest_problem: self.latest_problem.as_ref().map(Event::record),
             ..log::Incident::default()

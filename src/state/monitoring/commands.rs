@@ -44,6 +44,9 @@ impl ReplicatedCommand for EvaluateFleet {
         if is_new_term {
             state.delivery_handler().repeat_undeliverable_mail();
         }
+        if self.gap_max_ms > 0 && state.has(Feature::ExcusedStalls) {
+            state.monitoring.outages.excuse_stall(Duration::from_millis(self.gap_max_ms), now);
+        }
         state.monitor().report_available(self.term, now);
         state.fleet.deleted.trim(now);
         state.monitoring.excuse_disconnected_regions(now);

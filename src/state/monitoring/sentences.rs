@@ -50,6 +50,9 @@ pub fn event_sentence(event: &Event) -> String {
         Details::ProbeWarning { warning } => {
             format!("{cluster} has a warning{}", after(": ", warning))
         }
+        Details::SilenceStarted { target, reason } if event.duration.is_zero() => {
+            format!("{} started without an end{}", silence(subject, target), after(": ", reason))
+        }
         Details::SilenceStarted { target, reason } => {
             // Its end was computed a moment before it started.
             let duration = duration_words(Duration::from_secs(event.duration.started_seconds()));

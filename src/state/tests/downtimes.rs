@@ -36,9 +36,14 @@ fn a_cluster_has_until_its_next_heartbeat_after_a_maintenance() {
 }
 
 #[test]
-fn a_maintenance_does_not_change_earlier_downtime() {
+fn an_outage_that_began_before_a_maintenance_stays_downtime() {
     for maintenance in MAINTENANCE {
-        assert_eq!(downtimes(&run(&format!("100 {maintenance}"), 200)), [(61, false), (100, true)]);
+        // The absence is noticed at minute 76.
+        for start in [70, 100] {
+            assert_eq!(downtimes(&run(&format!("{start} {maintenance}"), 200)), [(61, false)]);
+        }
+        let repaired = format!("100 {maintenance}\n110 heartbeat a/s");
+        assert_eq!(downtimes(&run(&repaired, 200)), [(61, false), (170, true)]);
     }
 }
 

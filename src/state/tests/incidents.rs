@@ -72,6 +72,24 @@ fn a_receiver_that_joins_at_the_escalation_gets_the_end() {
 }
 
 #[test]
+fn an_outage_that_has_ended_before_its_delivery_pages_nobody() {
+    let pages = |reports: &[&str]| {
+        let mut script =
+            "1 receiver pager kind=pagerduty urls=u severity=3\n1 add a x secret=s".to_owned();
+        for (minute, report) in (1..).zip(reports) {
+            write!(script, "\n{minute} heartbeat a/s every=60 {report}").unwrap();
+        }
+        let mut replica = monitored(&script, reports.len().try_into().unwrap());
+        assert_eq!(replica.state.incidents().iter().count(), 1);
+        received(&mut replica, "pager").iter().any(|it| it.starts_with("Trigger"))
+    };
+    let outage = ["down=etcd"; 6];
+    assert!(pages(&outage));
+    assert!(!pages(&[&outage[..], &[""; 2]].concat()), "it is not stable yet");
+    assert!(!pages(&[&outage[..], &[""; 6]].concat()));
+}
+
+#[test]
 fn muting_resolves_an_incident_and_its_end_opens_a_new_one() {
     let replica = monitored(&format!("{PAYROLL}140 attributes a muted=yes until=15000"), 317);
     let expected =
@@ -86,17 +104,36 @@ fn muting_resolves_an_incident_and_its_end_opens_a_new_one() {
 
 #[test]
 fn a_corrected_tier_escalates_and_needs_a_new_acknowledgement() {
-    let script = "1 add a x secret=s\n1 heartbeat a/s\n200 ack 1\n201 attributes a tier=production";
+    let script = "1 add a x secret=s\n1 attributes a tier=test\n1 heartbeat a/s\n200 ack 1\n201 attributes a tier=production";
     let replica = monitored(script, 202);
-    let expected = "a Critical: 136 ClusterMissing, 196 ClusterLost, 200 IncidentAcknowledged, 201 ClusterLost";
+    let expected = "a Critical: 136 ClusterMissing, 200 IncidentAcknowledged, 201 ClusterLost";
     assert_eq!(timelines(&replica), [expected]);
     assert_eq!(replica.state.incidents().get(1).unwrap().acknowledgement(), None);
 }
 
 #[test]
+fn an_outage_that_stays_a_warning_notifies_once() {
+    let script = "1 add a x secret=s\n1 attributes a tier=test\n1 heartbeat a/s";
+    for (level, updates) in [(11, 2), (level::NEWEST, 1)] {
+        let replica = monitored_at(level, script, 197);
+        let incident = replica.state.incidents().get(1).unwrap();
+        assert_eq!((incident.updates.len(), incident.has_single_alert), (updates, updates == 1));
+    }
+}
+
+#[test]
+fn users_see_one_event_for_the_start_of_an_outage_and_one_for_its_end() {
+    let replica = monitored(&format!("{PAYROLL}210 heartbeat a/s"), 420);
+    let events = replica.state.events();
+    let shown = events.of_cluster("a").filter(|it| !events.repeats_outage(it));
+    let types = shown.map(|it| it.type_name()).skip_while(|it| it != "ClusterUnknown");
+    assert_eq!(types.collect::<Vec<_>>(), ["ClusterUnknown", "ClusterRecovered", "ClusterUnknown"]);
+}
+
+#[test]
 fn a_cluster_that_is_never_heard_is_an_incident() {
     let replica = monitored("1 add a x secret=s\n300 heartbeat a/s", 301);
-    assert_eq!(timelines(&replica), ["a Warning: 196 ClusterSilent, 300 ClusterFirstHeartbeat"]);
+    assert_eq!(timelines(&replica), ["a Critical: 196 ClusterSilent, 300 ClusterFirstHeartbeat"]);
 }
 
 #[test]
@@ -129,6 +166,7 @@ fn a_mass_loss_is_grouped_with_the_critical_cluster_first() {
         "1 receiver chat kind=slack urls=u\n1 receiver pager kind=pagerduty urls=u".to_owned();
     for number in 0..30 {
         write!(script, "\n1 add c{number} x secret=s\n1 heartbeat c{number}/s").unwrap();
+        write!(script, "\n1 attributes c{number} tier=test").unwrap();
     }
     script.push_str("\n1 attributes c29 tier=production");
     let mut replica = monitored(&script, 140);
@@ -246,12 +284,28 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_with_the_next_mi
 }
 
 #[test]
-fn an_earlier_outage_is_planned_only_during_an_occurrence() {
+fn an_earlier_outage_stays_downtime_during_an_occurrence() {
     for ids in ["", "a"] {
-        let replica = monitored(&format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 197);
-        let downtimes = replica.state.fleet().get("a").unwrap().health.timeline();
-        let periods = downtimes.periods.iter().map(|it| (it.start_us / 60_000_000, it.is_planned));
-        assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (180, false)]);
+        let periods = |level| {
+            let replica =
+                monitored_at(level, &format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 197);
+            let timeline = replica.state.fleet().get("a").unwrap().health.timeline();
+            timeline
+                .periods
+                .iter()
+                .map(|it| (it.start_us / 60_000_000, it.is_planned))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(periods(level::NEWEST), [(61, false)]);
+        assert_eq!(periods(11), [(61, false), (120, true), (180, false)]);
+    }
+}
+
+#[test]
+fn a_cluster_without_a_tier_is_in_production() {
+    for (level, severity) in [(11, "a Warning"), (level::NEWEST, "a Critical")] {
+        let found = timelines(&monitored_at(level, "1 add a x secret=s\n1 heartbeat a/s", 197));
+        assert!(found[0].starts_with(severity), "{found:?}");
     }
 }
 
@@ -487,7 +541,7 @@ fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
 #[test]
 fn flapping_does_not_hide_a_reported_outage() {
     let outage = ["", "problem=etcd", "problem=etcd", "problem=etcd", ""];
-    assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Warning: 12 ClusterDown"]);
+    assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Critical: 12 ClusterDown"]);
 }
 
 #[test]

@@ -220,3 +220,24 @@ fn a_disruption_is_a_warning_only_if_no_cluster_may_be_in_production() {
         assert!(disruption.contains(severity), "{tier}: {disruption}");
     }
 }
+
+#[test]
+fn an_outage_keeps_its_start_when_its_first_periods_are_merged() {
+    let start = |replica: &ScriptReplica| {
+        let loaded = muster_state::State::from_records(replica.state.records()).unwrap();
+        loaded.evaluator().outage_start(loaded.fleet().get("a").unwrap())
+    };
+    let mut replica =
+        monitored(&format!("{PRODUCTION}{}", reports(1, &[(1, ""), (1, "down=etcd")])), 2);
+    let first = start(&replica);
+    for _ in 0..60 {
+        send(&mut replica, 1, "down=database");
+        send(&mut replica, 1, "down=etcd");
+    }
+    assert!(first.is_some());
+    assert_eq!(start(&replica), first);
+
+    send(&mut replica, 1, "");
+    send(&mut replica, 1, "down=etcd");
+    assert_eq!(start(&replica), Some(LogTime::from_seconds(replica.now)));
+}

@@ -66,7 +66,7 @@ fn only_a_maintenance_makes_downtime_planned() {
         ("maintenance s end=9600 muting=yes", false),
         ("maintenance s a end=9600 muting=yes", false),
     ] {
-        let replica = run_at(level::NEWEST, &format!("140 {silence}"), 142);
+        let replica = run_at(level::NEWEST, &format!("2 {silence}"), 142);
         let cluster = replica.state.fleet().get("a").unwrap();
         let last = cluster.health.timeline().periods.last().unwrap();
         assert_eq!(
@@ -110,4 +110,16 @@ fn at_the_limit_a_redundant_silence_makes_room() {
     let ends = ends(&replica.state);
     assert_eq!(ends.len(), limits::CLUSTER_SILENCES_MAX);
     assert_eq!(ends[..2], [(String::new(), 200), ("long".to_owned(), 9000)]);
+}
+
+#[test]
+fn a_permanent_silence_has_a_name_and_an_author_and_is_no_maintenance() {
+    let permanent = "silence m a end=0 muting=yes author=bob";
+    assert!(run_at(11, "", 2).run_line(permanent).starts_with("rejected"));
+
+    let mut replica = run_at(level::NEWEST, "2 silence m a end=9000 author=ann", 2);
+    assert!(replica.run_line("silence m a end=0 author=bob").starts_with("rejected"));
+    assert_eq!(replica.run_line(permanent), "done");
+    assert_eq!(ends(&replica.state), [("m".to_owned(), 9000), ("m".to_owned(), 0)]);
+    assert!(replica.state.fleet().get("a").unwrap().is_muted());
 }

@@ -13,6 +13,7 @@ use muster_proto::v1::{
     AcknowledgeIncidentsRequest, ClusterFilter, DescribeIncidentRequest, DescribeRequest,
     EventsRequest, FleetEvent, ListIncidentsRequest, SetAttributesRequest,
 };
+use muster_state::events::CLUSTER_UNKNOWN;
 use tokio::time::{Instant, sleep};
 
 use super::inbox::Inbox;
@@ -29,8 +30,6 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The text of the IDs of simulated clusters.
 pub(super) const IDS: &str = "demo-";
 const NOTE: &str = "restarting pachd";
-/// The events of a loss. The load of the failover test can cause others.
-const SHOWN_EVENTS: [&str; 3] = ["ClusterLate", "ClusterMissing", "ClusterLost"];
 
 /// Clients for all replicas, because the user may kill any of them.
 pub(super) struct Clients {
@@ -116,18 +115,9 @@ impl IncidentDemo<'_> {
         let cluster = fleet.first_id().unwrap_or_default();
         self.set_attributes(&cluster).await?;
         let lost = format!("the page about {cluster}");
-        wait_for(&lost, self.stop_until_lost(fleet, &cluster)).await?;
+        let id = wait_for(&lost, self.stop_until_critical(fleet, &cluster)).await?;
         self.show_condition(&cluster).await?;
         let apis = &self.clients.incidents;
-        let request = ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() };
-        let open = retry_on_replicas("list the incidents", None, apis.clone(), async |mut api| {
-            Ok(api.list(request.clone()).await?.into_inner().incidents)
-        })
-        .await?;
-        let id = open
-            .first()
-            .ok_or_else(|| Failure::new("no incident was opened for the stopped cluster"))?
-            .id;
         self.show_notification(id, "[critical]").await?;
 
         self.chapter.step(&format!("an operator runs: muster incident ack {id} --note '{NOTE}'"));
@@ -182,11 +172,12 @@ impl IncidentDemo<'_> {
         .await
     }
 
-    async fn stop_until_lost(
+    /// Returns the ID of the incident.
+    async fn stop_until_critical(
         &mut self,
         fleet: &SimulatedClusters,
         cluster: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
         let mut request = EventsRequest { cluster: cluster.to_owned(), ..EventsRequest::default() };
         self.next_events(&mut request).await?;
         self.is_open = true;
@@ -194,15 +185,26 @@ impl IncidentDemo<'_> {
         fleet.pause_first();
         loop {
             for event in self.next_events(&mut request).await? {
-                if SHOWN_EVENTS.contains(&event.r#type.as_str()) {
+                // The load of the failover test can cause other events.
+                if event.r#type == CLUSTER_UNKNOWN {
                     self.chapter.detail(&event.message, []);
                 }
-                if event.r#type == "ClusterLost" {
-                    return Ok(());
-                }
+            }
+            if let Some(id) = self.critical_incident(cluster).await? {
+                return Ok(id);
             }
             sleep(RETRY_PAUSE).await;
         }
+    }
+
+    async fn critical_incident(&self, cluster: &str) -> Result<Option<u64>, Failure> {
+        let apis = self.clients.incidents.clone();
+        let request = ListIncidentsRequest { cluster: cluster.to_owned(), ..Default::default() };
+        let open = retry_on_replicas("list the incidents", None, apis, async |mut api| {
+            Ok(api.list(request.clone()).await?.into_inner().incidents)
+        })
+        .await?;
+        Ok(open.iter().find(|it| it.severity == "critical").map(|it| it.id))
     }
 
     /// The events so far. The request then continues after them.

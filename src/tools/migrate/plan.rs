@@ -326,7 +326,7 @@ impl Planner {
 
     fn clusters(&mut self, clusters: Vec<AddClusterRequest>) {
         if !clusters.is_empty() {
-            let reason = "a cluster is PENDING, with an unknown version, until its next heartbeat";
+            let reason = "a cluster and its version are unknown until its next heartbeat";
             self.omit("last heartbeats", reason);
         }
         self.count_clusters_of_group();

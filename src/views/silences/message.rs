@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use muster_log::SilenceRecord;
 use muster_monitoring::recurrence::{Zone, next_start, occurrence, start_after};
-use muster_monitoring::silences::{Edit, Ending, Length, SilencePlan};
+use muster_monitoring::silences::{Choice, Edit, Ending, Length, SilencePlan};
 use muster_proto::v1::{
     EndSilenceRequest, MaintenanceWindow, SetSilenceRequest, SilenceResult, set_silence_request,
 };
@@ -85,6 +85,11 @@ pub fn to_record(message: &MaintenanceWindow) -> SilenceRecord {
 pub fn to_edit(request: &SetSilenceRequest) -> Result<Edit, Status> {
     use set_silence_request::Length as Given;
     let request = request.clone();
+    let name = match request.clusters.as_slice() {
+        _ if !request.name.is_empty() => request.name,
+        [id] if !request.update => id.clone(),
+        _ => return Err(required("SetSilenceRequest", "name")),
+    };
     let target = match (request.selector, request.clusters.is_empty()) {
         (Some(_), false) => return Err(refusal("selector", "it cannot be combined with IDs")),
         (Some(selector), true) => Some(Target::Selector(selector)),
@@ -97,13 +102,14 @@ pub fn to_edit(request: &SetSilenceRequest) -> Result<Edit, Status> {
         Some(Given::End(end)) => Length::Until(log_time(end)),
         Some(Given::Duration(it)) => Length::For(it.try_into().map_err(negative)?),
         Some(Given::Extension(it)) => Length::LongerBy(it.try_into().map_err(negative)?),
+        Some(Given::Permanent(_)) => Length::Permanent,
         None if request.update => Length::Unchanged,
         None => return Err(required("SetSilenceRequest", "end or duration")),
     };
     Ok(Edit {
-        name: request.name,
+        name,
         is_update: request.update,
-        version: (!request.if_version.is_empty()).then_some(request.if_version),
+        choice: choice(&request.author, &request.if_version),
         target,
         added: request.add_clusters,
         removed: request.remove_clusters,
@@ -120,9 +126,14 @@ pub fn to_ending(request: &EndSilenceRequest) -> Ending {
     Ending {
         name: request.name.clone(),
         clusters: request.clusters.iter().cloned().collect(),
-        version: (!request.if_version.is_empty()).then(|| request.if_version.clone()),
+        choice: choice(&request.author, &request.if_version),
         deletes_schedule: request.delete_schedule,
     }
+}
+
+fn choice(author: &str, version: &str) -> Choice {
+    let unless_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    Choice { author: unless_empty(author), version: unless_empty(version) }
 }
 
 /// The result for the clusters with these IDs, without the effects.

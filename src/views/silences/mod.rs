@@ -38,16 +38,19 @@ pub fn remaining_warning(id: &str, silence: &Silence, now: LogTime) -> String {
         None => "has no end".to_owned(),
     };
     let name = if silence.name.is_empty() { id } else { &silence.name };
-    let command = if silence.is_muted_attribute() {
-        format!("cluster update {} --unmute", quote(id))
-    } else if silence.is_waiting() {
+    let command = if silence.is_waiting() {
         format!("silence delete {}", quote(name))
     } else if silence.selector().is_none() && !silence.recurs() {
         format!("silence end {} --cluster {}", quote(name), quote(id))
     } else {
         format!("silence end {}", quote(name))
     };
+    let of_author = if silence.author.is_empty() {
+        String::new()
+    } else {
+        format!(" --author {}", quote(&silence.author))
+    };
     format!(
-        "{id} stays in the silence {name:?}{author}, which {end}. To end that silence, run: muster {command}"
+        "{id} stays in the silence {name:?}{author}, which {end}. To end that silence, run: muster {command}{of_author}"
     )
 }

@@ -78,7 +78,7 @@ async fn forms_change_only_what_the_user_meant() {
     for (path, form, status, text) in [
         ("/cluster/edit?id=a", "labels=a%3D1%0Aa%3D2", 400, "a=2 repeats a key"),
         ("/cluster/edit?id=a", &large, 413, "at most 64 KiB"),
-        ("/cluster/mute?id=a", "name=m&seconds=soon", 400, "Choose a duration"),
+        ("/cluster/silence?id=a", "name=m&seconds=soon", 400, "Choose a duration"),
         (
             "/maintenance/start",
             "name=m&seconds=3600&selector=%2C",
@@ -96,7 +96,7 @@ async fn forms_change_only_what_the_user_meant() {
     }
 
     let page = Visitor::sign_in(&server, &viewer)
-        .post("/cluster/mute?id=a", "name=m&seconds=3600")
+        .post("/cluster/silence?id=a", "name=m&seconds=3600")
         .text(403);
     assert!(page.contains("You need the role onCall."), "{page}");
     let page = Visitor::sign_in(&server, &viewer)

@@ -92,8 +92,7 @@ async fn arrange_situations(client: &Client, cli: &Cli) {
     }
     report(client, "paused", "pachd is paused", HOUR).await;
     report(client, "recovered", "", HOUR).await;
-    let silenced = run(cli, "silence create silenced --for 1h");
-    assert!(silenced.err.contains("outage will count as maintenance"), "{silenced:?}");
+    ok(cli, "silence create silenced --for 1h");
 }
 
 #[tokio::test]
@@ -108,7 +107,7 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
     let positions = ["confirmed is", "silenced is", "silent is", "recovered is"]
         .map(|it| status.find(it).unwrap());
     assert!(positions.is_sorted(), "{status}");
-    assert!(ok(&cli, "cluster list --sort urgency -o name").ends_with("recovered\nlocalhost\n"));
+    assert!(ok(&cli, "cluster list --sort urgency -o name").ends_with("recovered\n"));
     let overview = page("");
     for text in ["4 down and ", "production clusters.", "confirmed is down", "silent is unknown"] {
         assert!(overview.contains(text), "{text}: {overview}");
@@ -157,7 +156,7 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
 async fn the_incident_of_a_recovered_cluster_comes_last() {
     let (server, cli) = start(&["--heartbeat-grace", "3s"], &["back", "broken"]).await;
     let (client, visitor) = (server.replicas.client(0), Visitor::sign_in(&server, ROOT_TOKEN));
-    ok(&cli, "cluster update back --tier production --yes");
+    ok(&cli, "cluster update broken --tier test --yes");
 
     for (problem, titles) in [
         (STORAGE, [">back is down", ">broken is down"]),
@@ -181,7 +180,7 @@ async fn gaps_in_the_coverage_stay_visible() {
     let (server, cli) = start(&flags, &["hr", "lab"]).await;
     let file = cli.home().join("fleet.yaml");
     let document = "
-        clusters: {hr: {tier: production}}
+        clusters: {lab: {tier: test}}
         receivers:
           pager: {kind: slack, urls: ['http://127.0.0.1:1/a'], min_severity: critical}
           team: {kind: slack, urls: ['http://127.0.0.1:1/b'], clusters: [lba]}
@@ -190,19 +189,14 @@ async fn gaps_in_the_coverage_stay_visible() {
 
     let apply = || run(&cli, &format!("apply -f {}", file.display()));
     for text in [apply().err, apply().err, run(&cli, "doctor").out] {
-        for gap in [
-            "team matches no cluster",
-            "ID is \"lab\"",
-            "readers matches no",
-            "pages, for 1 cluster: lab",
-        ] {
+        for gap in ["team matches no cluster", "ID is \"lab\"", "readers matches no"] {
             assert!(text.contains(gap), "{gap}: {text}");
         }
     }
     assert_eq!(apply().code, 0);
 
     assert!(ok(&cli, "cluster describe hr").contains("a critical incident, sent to pager"));
-    assert!(ok(&cli, "cluster describe lab").contains("has no tier, sent to nobody"));
+    assert!(ok(&cli, "cluster describe lab").contains("a warning, sent to nobody"));
     let receivers = json(&cli, "receiver list");
     assert_eq!([0, 1].map(|at| receivers["receivers"][at]["matched_clusters"].clone()), [1, 0]);
     let visitor = Visitor::sign_in(&server, ROOT_TOKEN);

@@ -49,7 +49,7 @@ async fn reads_without_secrets_and_dry_runs_leave_no_record() {
         "cluster describe localhost",
         "cluster events",
         "silence list",
-        "cluster update localhost --mute --dry-run",
+        "cluster update localhost --region eu --dry-run",
         "silence create m --region eu --for 1h --dry-run",
     ] {
         cli.ok(&command.split(' ').collect::<Vec<_>>());
@@ -124,7 +124,7 @@ async fn answers_that_reach_into_deleted_records_say_so() {
 async fn records_and_events_say_what_was_changed() {
     let (_replicas, _, cli, _key) = start(&[]).await;
     cli.ok(&["license", "add-cluster", "--id", "payroll", "--address", "grpc://member:1"]);
-    cli.ok(&["cluster", "update", "payroll", "localhost", "--mute", "--yes"]);
+    cli.ok(&["cluster", "update", "payroll", "localhost", "--tier=test", "--yes"]);
     cli.ok(&["cluster", "label", "-l", "!old", "team=data", "old-", "--yes"]);
     cli.ok(&["cluster", "update", "payroll", "--region", "eu", "--interval", "1m"]);
     let changes = resources(&cli, "SetAttributes");
@@ -133,14 +133,14 @@ async fn records_and_events_say_what_was_changed() {
         changes[1].starts_with("cluster:payroll: label team=data, no label old"),
         "{changes:?}"
     );
-    assert_eq!(changes[2], "2 clusters: muted; IDs: localhost, payroll");
+    assert_eq!(changes[2], "2 clusters: tier test; IDs: localhost, payroll");
     let events = cli.ok(&["cluster", "events", "--cluster", "payroll"]);
-    assert!(events.contains("cluster payroll updated: silenced"), "{events}");
+    assert!(events.contains("cluster payroll updated: tier test"), "{events}");
 
     let long = "x".repeat(600);
     cli.ok(&["license", "add-cluster", "--id", &long, "--address", "grpc://member:1"]);
-    cli.ok(&["cluster", "update", &long, "--mute"]);
-    assert!(resources(&cli, "SetAttributes")[0].ends_with("xx: muted"));
+    cli.ok(&["cluster", "update", &long, "--tier=test"]);
+    assert!(resources(&cli, "SetAttributes")[0].ends_with("xx: tier test"));
     cli.ok_with(&["idp", "set-config"], "issuer: http://user:password@id.example/dex\n");
     let issuer = ["identity provider: issuer http://id.example/dex"];
     assert_eq!(resources(&cli, "SetIdentityServerConfig"), issuer);

@@ -91,7 +91,7 @@ async fn a_copy_leaves_watchdog_and_alerts_alone_until_a_cluster_reaches_it() {
     let copy = site.start(&["--restore=latest"]);
 
     // A tester ends the incident, which lasts at the original.
-    site.ok(&copy, "cluster update payroll --mute --yes");
+    site.ok(&copy, "silence create payroll --permanent --yes");
     for path in ["/pager", "/chat", "/hook"] {
         site.wait_received(path, "[unconfirmed restore]");
     }

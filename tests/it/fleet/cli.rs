@@ -67,7 +67,7 @@ async fn a_grace_period_with_a_fraction_of_a_millisecond_does_not_stop_the_monit
     cli.ok(&["cluster", "update", "pach-1", "--interval", "1s"]);
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     let events = ["cluster", "events", "-o", "json"];
-    wait::until("a missing cluster", || cli.ok(&events).contains("ClusterMissing").then_some(()));
+    wait::until("a missing cluster", || cli.ok(&events).contains("ClusterUnknown").then_some(()));
 }
 
 #[tokio::test]
@@ -85,16 +85,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert_eq!(cli.ok(&set), "changed 1 cluster: pach-1\n");
     cli.ok(&["cluster", "label", "pach-1", "team=data"]);
     let problems = ["cluster", "list", "--state", "LATE,missing,lost", "-o", "name"];
-    // A cluster skips LATE if it is first evaluated after three seconds of silence.
-    wait::until_ok("the event of a late cluster", || async {
-        wait::until("a late cluster", || Some(()).filter(|()| cli.ok(&problems) == "pach-1\n"));
-        if cli.ok(&["cluster", "events", "--cluster", "pach-1"]).contains("ClusterLate") {
-            return Ok(());
-        }
-        client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
-        Err("it has skipped that state")
-    })
-    .await;
+    wait::until("a late cluster", || Some(()).filter(|()| cli.ok(&problems) == "pach-1\n"));
     assert_eq!(cli.ok(&["cluster", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
     assert_eq!(cli.ok(&["cluster", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
     assert_eq!(
@@ -107,14 +98,17 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
         assert!(refused.code == 2 && refused.err.contains("invalid"), "{filter}: {refused:?}");
     }
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));
-    wait_printed(&regional, "type", "ClusterLost");
+    wait_printed(&regional, "type", "ClusterUnknown");
     assert!(!fs::read_to_string(&regional).unwrap().contains("pach-2"));
     let table = cli.ok(&["cluster", "list"]);
     assert!(table.lines().nth(1).unwrap().starts_with("pach-1"), "most severe first:\n{table}");
     let description = cli.ok(&["cluster", "describe", "pach-1"]);
-    for text in ["LOST: ", "1s (configured)", "missed", "ClusterLate", "team=data"] {
+    for text in
+        ["unknown: no heartbeat", "1s (configured)", "missed", "ClusterUnknown", "team=data"]
+    {
         assert!(description.contains(text), "{text}:\n{description}");
     }
+    assert!(!(table + &description).contains("LOST"), "{description}");
     let status = cli.ok(&["status"]);
     assert!(status.contains("pach-1 is unknown: no heartbeat for"), "{status}");
 
@@ -131,7 +125,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert_eq!(of("pach-1"), Value::Null);
     cli.ok(&[&start[..], &["pach-2"]].concat());
     assert!(of("pach-2").is_string());
-    cli.ok(&["silence", "end", "--cluster", "pach-2"]);
+    cli.ok(&["silence", "end", "upgrade", "--cluster", "pach-2"]);
     assert_eq!(of("pach-2"), Value::Null);
 
     // A cluster is RECOVERING for half of its interval.
@@ -139,9 +133,9 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     wait_printed(&followed, "type", "ClusterRecovered");
     wait_printed(&watched, "state", "RECOVERING");
-    let filtered = ["cluster", "events", "--type", "clusterlost", "--cluster", "pach-1"];
+    let filtered = ["cluster", "events", "--type", "clusterunknown", "--cluster", "pach-1"];
     let lost = json(&cli, &filtered);
-    assert!(lost["events"].as_array().unwrap().iter().all(|it| it["type"] == "ClusterLost"));
+    assert!(lost["events"].as_array().unwrap().iter().all(|it| it["type"] == "ClusterUnknown"));
     assert!(cli.ok(&filtered).contains("pach-1 is unknown"));
 
     // Both continue after a restart of the replica.
@@ -195,20 +189,17 @@ async fn descriptions_events_and_changes_are_printed_in_each_format() {
 #[tokio::test]
 async fn several_clusters_are_changed_after_a_confirmation() {
     let (_replicas, cli, _client, _secret) = start().await;
-    let set = ["cluster", "update", "--text", "PACH", "--mute"];
+    let set = ["cluster", "update", "--text", "PACH", "--region", "eu"];
     let planned = cli.ok(&[&set[..], &["--dry-run"]].concat());
     assert_eq!(planned, "would change 2 clusters: pach-1, pach-2\n");
     let asked = cli.run(&set);
     assert_eq!(asked.code, 2, "{asked:?}");
     assert!(asked.err.contains("2 clusters: pach-1, pach-2"), "{asked:?}");
     assert!(asked.err.contains("try:   --yes"), "{asked:?}");
-    let muted = || json(&cli, &["cluster", "describe", "pach-2"])["muted"].clone();
-    assert_eq!(muted(), false);
-    assert_eq!(
-        cli.ok(&[&set[..], &["--yes"]].concat()),
-        "changed 2 clusters: pach-1, pach-2\nsilenced without an end\n"
-    );
-    assert_eq!(muted(), true);
+    let region = || json(&cli, &["cluster", "describe", "pach-2"])["region"].clone();
+    assert_eq!(region(), "");
+    assert_eq!(cli.ok(&[&set[..], &["--yes"]].concat()), "changed 2 clusters: pach-1, pach-2\n");
+    assert_eq!(region(), "eu");
     cli.ok(&["cluster", "outage", "--from", "20m", "--until", "10m", "--region", "eu"]);
     assert!(cli.ok(&["cluster", "events"]).contains("ServerUnavailable"));
 }
@@ -222,12 +213,11 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("cluster list --silent-for 2fortnights", 2, "unknown unit"),
         ("cluster describe pach", 1, "try:   muster cluster describe pach-1"),
         ("cluster update pach-1", 2, "--region"),
-        ("cluster update --mute", 2, "no clusters are selected"),
-        ("cluster update pach-1 pach-9 --mute", 1, "no cluster is registered as \"pach-9\""),
-        ("cluster update pach-1 --region eu --for 1h", 2, "--mute"),
-        ("cluster update pach-1 --unmute --reason x", 2, "cannot be used with"),
+        ("cluster update --region eu", 2, "no clusters are selected"),
+        ("cluster update pach-1 pach-9 --region eu", 1, "no cluster is registered as \"pach-9\""),
+        ("silence create pach-1 --permanent --for 1h", 2, "cannot be used with"),
         ("cluster update pach-1 --region a/b", 2, "invalid region"),
-        ("cluster update -l team=x --mute", 1, "no cluster matches the filter"),
+        ("cluster update -l team=x --region eu", 1, "no cluster matches the filter"),
         ("cluster label pach-1 team", 2, "no label is given"),
         ("silence create x --for 2h", 2, "--selector"),
         ("silence create x -l a=b", 2, "--for"),
@@ -235,7 +225,7 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("silence create x --until 2020-01-01 --region eu", 2, "in the past"),
         ("silence end x", 1, "there is no silence"),
         ("cluster outage --from 1h --until 2h", 2, "invalid outage"),
-        ("cluster events --type lost", 2, "ClusterLost"),
+        ("cluster events --type lost", 2, "ClusterUnknown"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
         let ran = cli.run(&words);

@@ -43,13 +43,14 @@ fn wait_lost(cli: &Cli, cluster: &str) -> String {
     wait::until("an incident of a lost cluster", || {
         let listed = json(cli, &["incident", "list", "--cluster", cluster]);
         let incident = &listed["incidents"][0];
-        (incident["problem"] == "lost").then(|| incident["id"].to_string())
+        (incident["severity"] == "critical").then(|| incident["id"].to_string())
     })
 }
 
 fn wait_critical_losses(replicas: &Replicas, acknowledged: bool, count: u64) {
-    let labels =
-        format!(r#"alert="MusterClusterLost",severity="critical",acknowledged="{acknowledged}""#);
+    let labels = format!(
+        r#"alert="MusterClusterUnknown",severity="critical",acknowledged="{acknowledged}""#
+    );
     let line = format!("muster_incidents{{{labels}}} {count}\n");
     wait::until(&line, || replicas.metrics(0).contains(&line).then_some(()));
 }
@@ -104,10 +105,11 @@ async fn an_incident_is_described_acknowledged_and_resolved() {
 #[tokio::test]
 async fn status_names_critical_incidents_first_and_a_muted_cluster_last() {
     let (_replicas, client, cli, _key) = start().await;
-    add_stopped(&client, &cli, "attic", &["--mute"]).await;
-    add_stopped(&client, &cli, "bench", &[]).await;
+    add_stopped(&client, &cli, "attic", &[]).await;
+    cli.ok(&["silence", "create", "attic", "--permanent"]);
+    add_stopped(&client, &cli, "bench", &["--tier", "test"]).await;
     add_stopped(&client, &cli, "payroll", &["--tier", "production"]).await;
-    wait_lost(&cli, "bench");
+    wait::until("a warning", || cli.ok(&["incident", "list"]).contains("bench").then_some(()));
     let id = wait_lost(&cli, "payroll");
 
     let status = cli.ok(&["status"]);
@@ -137,7 +139,7 @@ async fn a_production_cluster_that_was_never_heard_is_listed_first() {
     for id in ["attic", "lab", "payroll"] {
         client.add(id, "grpc://pachd:30650").await.unwrap();
     }
-    cli.ok(&["cluster", "update", "payroll", "--tier", "production"]);
+    cli.ok(&["cluster", "update", "lab", "--tier", "test"]);
     cli.ok(&["cluster", "update", "lab", "payroll", "--interval", "1s", "--yes"]);
     let list = ["cluster", "list", "--state", "pending", "--sort", "urgency", "-o", "name"];
     let expected = "payroll\nlab\nattic\n";
@@ -202,9 +204,9 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     let start = wait_for(&new, "Muster: [critical] unknown, acknowledged: payroll");
     assert!(start.contains("Acknowledged: Kim is on it"), "{start}");
 
-    cli.ok(&["cluster", "update", "payroll", "--mute"]);
+    cli.ok(&["silence", "create", "payroll", "--permanent"]);
     wait_for(&new, "Muster: [muted] unknown: payroll");
-    cli.ok(&["cluster", "update", "payroll", "--unmute"]);
+    cli.ok(&["silence", "end", "payroll"]);
     wait_lost(&cli, "payroll");
     wait::until("the new incident at the receiver", || {
         let listed = json(&cli, &["receiver", "list"]);
@@ -244,7 +246,7 @@ async fn the_role_that_a_denial_recommends_suffices_for_on_call_duty_and_for_no_
 
     let duties = [
         "incident ack payroll",
-        "cluster update payroll --mute --yes",
+        "silence create payroll --permanent --yes",
         "silence create repair payroll --for 1h --yes",
         "silence delete repair --yes",
     ];
@@ -265,7 +267,7 @@ async fn the_role_that_a_denial_recommends_suffices_for_on_call_duty_and_for_no_
         let done = run(line);
         assert_eq!(done.code, 0, "{line}: {done:?}");
     }
-    for line in ["cluster update payroll --mute --tier test", "cluster delete payroll --yes"] {
+    for line in ["cluster update payroll --tier test", "cluster delete payroll --yes"] {
         assert!(recommended(line).contains("not authorized"), "{line}");
     }
     assert!(run("incident ack payroll").err.contains("has an open incident"));

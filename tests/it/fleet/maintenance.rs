@@ -82,7 +82,7 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
     // The occurrence is long until the cluster is lost.
     let started = ok(&cli, &format!("{nightly} --for 1h"));
     assert_eq!(started.matches("+05:30").count(), 4, "the end and three starts: {started}");
-    let window = || json(&cli, "silence list")["maintenance"][0].clone();
+    let window = || json(&cli, "silence list")["silences"][0].clone();
     let occurrence = wait::until("the start", || Some(window()).filter(|it| it["running"] == true));
     let seconds = |time: &Value| time.as_str().unwrap().parse::<Timestamp>().unwrap().seconds;
     assert_eq!(seconds(&occurrence["end"]), minute + 3600, "{occurrence}");
@@ -109,11 +109,11 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
         let mut events = receiver.requests(Some(200)).into_iter();
         events.find(|it| it.json()["subject"] == "payroll").map(|it| it.json())
     });
-    assert_eq!(page["type"], "muster.ClusterLost", "{page}");
+    assert_eq!(page["type"], "muster.ClusterUnknown", "{page}");
     assert_eq!(page["data"]["severity"], "critical", "{page}");
     assert!(seconds(&page["time"]) >= end, "{page} {end}");
 
-    let next = &json(&cli, "silence list")["maintenance"][0];
+    let next = &json(&cli, "silence list")["silences"][0];
     assert_eq!((&next["running"], &next["time_zone"]), (&false.into(), &"Asia/Kolkata".into()));
     assert_eq!(next["next_start"], occurrence["next_start"]);
     assert!(next["next_start"].as_str().unwrap().ends_with("+05:30"), "{next}");
@@ -155,22 +155,22 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
     }
     assert!(ok(&cli, "cluster describe web").contains("disk: new disk"));
     let refused = cli.run(&["silence", "end", "leap"]);
-    assert!(refused.code == 2 && refused.err.contains("--delete"), "{refused:?}");
+    assert!(refused.code == 2 && refused.err.contains("silence delete"), "{refused:?}");
     assert!(refused.err.contains("repeat this command after its start"), "{refused:?}");
     check_schedule_stays(&cli);
     check_end_by_cluster(&client, &cli).await;
     for (arguments, text) in [
-        ("leap --delete", "deleted the silence leap with its schedule\n"),
-        ("move", "cancelled the silence move before its start\n"),
-        ("disk", "ended the silence disk\n"),
+        ("delete leap", "deleted the silence leap with its schedule\n"),
+        ("end move", "cancelled the silence move before its start\n"),
+        ("end disk", "ended the silence disk\n"),
     ] {
-        assert_eq!(ok(&cli, &format!("silence end {arguments}")), text);
+        assert_eq!(ok(&cli, &format!("silence {arguments}")), text);
     }
     assert_eq!(ok(&cli, "silence list").lines().count(), 2);
     assert_eq!(json(&cli, "cluster describe web")["maintenance_until"], Value::Null);
     let audit = ok(&cli, "audit list -o json");
     for text in [
-        "move of bench: for 2h00m from 2099-01-31T01:00:00Z",
+        "move of bench: for 2h from 2099-01-31T01:00:00Z",
         "for 1s on the schedule 0 2 29 2 * in UTC",
         "maintenance:leap: deletes the schedule",
         "(new disk)",
@@ -200,12 +200,7 @@ fn check_schedule_stays(cli: &Cli) {
     assert!(starts[2].as_str().unwrap().ends_with("-02-29T02:00:00Z"), "{planned}");
 }
 
-/// `move` is planned for `bench`.
 async fn check_end_by_cluster(client: &Client, cli: &Cli) {
-    let end = || cli.run(&["silence", "end", "--cluster", "bench"]);
-    let refused = end();
-    assert!(refused.code == 2 && refused.err.contains("silence delete move"), "{refused:?}");
-
     let mut soon = now(client).await;
     soon.seconds += 1;
     ok(cli, &format!("silence create soon bench --at {soon} --for 1h"));
@@ -213,7 +208,7 @@ async fn check_end_by_cluster(client: &Client, cli: &Cli) {
     wait::until("the start", || (name() == "soon").then_some(()));
     ok(cli, "silence create quick bench --for 2h");
     assert_eq!(name(), "quick");
-    let ended = end();
+    let ended = cli.run(&["silence", "end", "quick", "--cluster", "bench"]);
     assert!(ended.code == 0 && ended.err.contains("stays in"), "{ended:?}");
     assert_eq!(name(), "soon");
     ok(cli, "silence end soon");
@@ -240,7 +235,7 @@ fn check_interruption(replicas: &Replicas, cli: &Cli) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("grpc://{}", listener.local_addr().unwrap());
     let mut command = muster();
-    command.args(["cluster", "update", "--text", "payr", "--mute", "--address", &address]);
+    command.args(["cluster", "update", "--text", "payr", "--interval=2h", "--address", &address]);
     let log = cli.home().join("interrupted");
     let mut process = Process::spawn("cluster update", command.env("HOME", cli.home()), &log);
     // Only the request after the dry run has the whole ID.
@@ -270,7 +265,8 @@ fn check_warnings(cli: &Cli) {
 }
 
 async fn check_order(client: &Client, cli: &Cli) {
-    ok(cli, "cluster update attic --mute");
+    ok(cli, "silence create attic --permanent");
+    ok(cli, "cluster update bench --tier test");
     ok(cli, "cluster update attic bench payroll --interval 500ms --yes");
     let lost = || ok(cli, "cluster list --state lost -o name");
     wait::until("three losses", || (lost().lines().count() == 3).then_some(()));
@@ -278,8 +274,7 @@ async fn check_order(client: &Client, cli: &Cli) {
     let first = table.lines().nth(1).unwrap();
     assert!(first.starts_with("payroll") && first.contains("production"), "{table}");
     assert_eq!(ok(cli, "cluster list --sort severity -o name"), "attic\nbench\npayroll\nweb\n");
-    assert_eq!(ok(cli, "cluster list --muted -o name"), "attic\n");
-    assert_eq!(ok(cli, "cluster list --muted=false --limit 1 -o name"), "bench\n");
+    assert_eq!(ok(cli, "cluster list --managed=false --limit 1 -o name"), "attic\n");
 
     let order = ListOrder::Severity.into();
     let mut request = ListRequest { order, critical_first: true, page_size: 1, ..<_>::default() };
@@ -300,10 +295,10 @@ async fn a_silence_without_a_name_gets_one_by_which_it_is_ended() {
 
     let created = with_words("silence create --region eu --for 1h --yes", |words| cli.run(words));
     assert_eq!(created.code, 0, "{created:?}");
-    let name = json(&cli, "silence list")["maintenance"][0]["name"].as_str().unwrap().to_owned();
+    let name = json(&cli, "silence list")["silences"][0]["name"].as_str().unwrap().to_owned();
     assert!(created.err.contains(&format!("gets the name {name}")), "{created:?}");
     assert!(json(&cli, "cluster describe payroll")["maintenance_until"].is_string());
 
     ok(&cli, &format!("silence end {name} --yes"));
-    assert_eq!(json(&cli, "silence list")["maintenance"], serde_json::json!([]));
+    assert_eq!(json(&cli, "silence list")["silences"], serde_json::json!([]));
 }

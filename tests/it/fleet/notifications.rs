@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use muster_proto::v1::fleet_client::FleetClient;
-use muster_proto::v1::{ClusterFilter, EventsRequest, SetAttributesRequest};
+use muster_proto::v1::incident_client::IncidentClient;
+use muster_proto::v1::{
+    ClusterFilter, DescribeIncidentRequest, ListIncidentsRequest, SetAttributesRequest,
+};
 use serde_json::{Value, json};
 
 use crate::support::alertmanager::Alertmanager;
@@ -100,11 +103,16 @@ async fn lose_clusters(replicas: &Replicas, at: usize, ids: &[&str]) {
 
 /// The subjects and IDs of all events of clusters with a notification, oldest first.
 async fn notified_events(replicas: &Replicas, at: usize) -> Vec<(String, String)> {
-    let mut client = FleetClient::new(replicas.client(at).channel);
-    let mut stream = client.events(EventsRequest::default()).await.unwrap().into_inner();
+    let mut client = IncidentClient::new(replicas.client(at).channel);
+    let open = client.list(ListIncidentsRequest::default()).await.unwrap().into_inner();
     let mut ids = Vec::new();
-    while let Some(message) = stream.message().await.unwrap() {
-        let events = message.events.into_iter().filter(|event| !event.severity.is_empty());
+    for incident in open.incidents {
+        let request = DescribeIncidentRequest { id: incident.id };
+        let timeline = client.describe(request).await.unwrap().into_inner().timeline;
+        let events = timeline
+            .into_iter()
+            .filter_map(|entry| entry.event)
+            .filter(|event| !event.severity.is_empty());
         let events = events.filter(|event| event.r#type.starts_with("Cluster"));
         ids.extend(events.map(|event| (event.subject, event.id)));
     }
@@ -168,10 +176,10 @@ async fn events_are_signed_and_none_is_lost_with_the_leader() {
     operator.ok(&["add", "webhook", "hanging", &hanging.url]);
 
     lose_clusters(&replicas, 0, &["a", "b", "c"]).await;
-    // Two events for each: MISSING and LOST.
+    // Each gets a warning, and then becomes critical.
     wait_for_all_events(&replicas, 0, &fast, 6).await;
     let event = verified(&fast.requests(Some(200))[0], &secret);
-    assert_eq!(event["type"], "muster.ClusterMissing", "{event}");
+    assert_eq!(event["type"], "muster.ClusterUnknown", "{event}");
     assert_eq!(
         (&event["data"]["region"], &event["data"]["severity"]),
         (&"eu".into(), &"warning".into())
@@ -230,7 +238,7 @@ async fn failed_deliveries_are_listed_and_retried() {
     let table = operator.ok(&["list"]);
     assert!(table.contains("cluster a is unknown: "), "{table}");
 
-    // After ten errors, LOST tries to overtake MISSING, and fails too.
+    // After ten errors, the escalation tries to overtake the warning, and fails too.
     let printed = operator.ok(&["retry", "ops"]);
     assert!(printed.contains(" 1 failed") || printed.contains(" 2 failed"), "{printed}");
     server.set_response(|_| Some(200));
@@ -238,9 +246,11 @@ async fn failed_deliveries_are_listed_and_retried() {
         let is_settled = operator.receiver("ops")["failed"].as_array().unwrap().is_empty();
         (is_settled && server.requests(Some(200)).len() == 5).then_some(())
     });
-    let retried: Vec<Value> =
-        server.requests(Some(200))[3..].iter().map(|it| it.json()["type"].clone()).collect();
-    assert_eq!(retried, ["muster.ClusterMissing", "muster.ClusterLost"]);
+    let retried: Vec<Value> = server.requests(Some(200))[3..]
+        .iter()
+        .map(|it| it.json()["data"]["severity"].clone())
+        .collect();
+    assert_eq!(retried, ["warning", "critical"]);
 
     // A new secret: both sign.
     let new = operator.ok(&[&add[..], &["--replace", "--new-secret"]].concat());
@@ -269,28 +279,29 @@ async fn alertmanager_gets_active_and_resolved_alerts() {
     operator.ok(&["add", "alertmanager", "alerts", urls[0], urls[1]]);
     lose_clusters(&replicas, 0, &["a"]).await;
 
-    let alerts = |name: &str| {
+    let alerts = |severity: &str| {
         let requests = servers[0].requests(Some(200)).into_iter();
         let alerts = requests.flat_map(|request| {
             assert_eq!(request.path, "/api/v2/alerts");
             request.json().as_array().unwrap().clone()
         });
-        alerts.filter(|it| it["labels"]["alertname"] == name).collect::<Vec<_>>()
+        alerts
+            .filter(|it| it["labels"]["cluster_id"] == "a" && it["labels"]["severity"] == severity)
+            .collect::<Vec<_>>()
     };
     let is_resolved = |alert: &Value| alert["annotations"]["resolution"].is_string();
-    let lost = wait::until("the escalation", || alerts("MusterClusterLost").pop());
-    let missing = alerts("MusterClusterMissing");
-    assert_eq!(missing[0]["labels"]["cluster_id"], "a", "{missing:?}");
-    assert!(!missing.iter().any(&is_resolved), "getting worse ends nothing: {missing:?}");
+    let lost = wait::until("the escalation", || alerts("critical").pop());
+    wait::until("the end of the warning", || {
+        alerts("warning").into_iter().find(|it| it["annotations"]["escalated"].is_string())
+    });
+    assert_eq!(lost["labels"]["alertname"], "MusterClusterUnknown", "{lost}");
     assert_eq!(lost["labels"]["region"], "eu", "{lost}");
     assert!(lost["annotations"]["summary"].as_str().unwrap().starts_with("cluster a is unknown"));
     assert!(lost["endsAt"].as_str() > lost["startsAt"].as_str(), "{lost}");
 
     replicas.client(0).delete("a").await.unwrap();
-    for name in ["MusterClusterMissing", "MusterClusterLost"] {
-        let end = wait::until("its end", || alerts(name).into_iter().find(&is_resolved));
-        assert!(end["annotations"]["summary"].is_string(), "{end}");
-    }
+    let end = wait::until("its end", || alerts("critical").into_iter().find(&is_resolved));
+    assert!(end["annotations"]["summary"].is_string(), "{end}");
     wait::until("the error of the other server", || {
         let attempts = operator.receiver("alerts")["attempts"].clone();
         let errors = attempts.as_array()?.iter().map(|it| it["error"].clone());
@@ -307,9 +318,7 @@ async fn a_real_alertmanager_accepts_the_alerts() {
     operator.ok(&["test", "alerts"]);
     lose_clusters(&replicas, 0, &["a"]).await;
     wait::until("the alert", || {
-        (alertmanager.active_alerts()
-            == ["MusterClusterLost", "MusterClusterMissing", "MusterTest"])
-        .then_some(())
+        (alertmanager.active_alerts() == ["MusterClusterUnknown", "MusterTest"]).then_some(())
     });
     replicas.client(0).delete("a").await.unwrap();
     wait::until("its end", || (alertmanager.active_alerts() == ["MusterTest"]).then_some(()));

@@ -181,7 +181,7 @@ async fn a_silent_cluster_is_listed_first_and_watched_across_replicas() {
         if missed >= 2 { Ok(described) } else { Err(missed) }
     })
     .await;
-    assert!(described.events.iter().any(|event| event.r#type == "ClusterLate"));
+    assert!(described.events.iter().any(|event| event.r#type == "ClusterUnknown"));
     let summary = fleet(&other).summary(SummaryRequest {}).await.unwrap().into_inner();
     assert_eq!((summary.total, summary.problems.len()), (3, 1));
 

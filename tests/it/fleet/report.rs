@@ -122,7 +122,6 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
         ("cluster report --older-than <2.11", "a version such as 2.11"),
         ("cluster report --since 1h --until 2h", "must start before its end"),
         ("cluster report --since 2020-02-01 --until 2020-01-01", "must start before its end"),
-        ("cluster update a --mute --for 0s", "in the past"),
     ] {
         let ran = cli.run(&line.split(' ').collect::<Vec<_>>());
         assert!(ran.code == 2 && ran.err.contains(text), "{line}: {ran:?}");
@@ -132,7 +131,8 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
 #[tokio::test]
 async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
     let (_replicas, cli, _client) = start().await;
-    run(&cli, "cluster update a --interval 1s --mute --for 2h --reason moving");
+    run(&cli, "silence create a --for 2h --maintenance=false --reason moving");
+    run(&cli, "cluster update a --interval 1s");
     let muted = wait_lost(&cli, "a");
     assert_eq!((&muted["mute_reason"], &muted["suppressed"]), (&json!("moving"), &json!(true)));
     assert!(muted["muted_until"].is_string(), "{muted}");
@@ -140,12 +140,7 @@ async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
     let text = run(&cli, "cluster describe a");
     assert!(text.contains("(in 1h59m): moving") && text.contains("silenced for another"), "{text}");
 
-    // The command computes the end, which may have passed when its request arrives.
-    wait::until("a short muting", || {
-        let ran = cli.run(&["cluster", "update", "a", "--mute", "--for", "3s"]);
-        assert!(ran.code == 0 || ran.err.contains("in the past"), "{ran:?}");
-        (ran.code == 0).then_some(())
-    });
+    run(&cli, "silence update a --for 3s --yes");
     let ended = wait::until("the end of the muting", || {
         let cluster = run_json(&cli, "cluster describe a");
         (cluster["muted"] == false && cluster["suppressed"] == false).then_some(cluster)

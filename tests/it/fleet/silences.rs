@@ -30,9 +30,13 @@ struct Operator {
 
 impl Operator {
     /// `_` is a space within an argument.
-    fn run(&self, command: &str) -> CommandOutput {
+    fn attempt(&self, command: &str) -> CommandOutput {
         let words: Vec<_> = command.split_whitespace().map(|word| word.replace('_', " ")).collect();
-        let ran = self.cli.run(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        self.cli.run(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    fn run(&self, command: &str) -> CommandOutput {
+        let ran = self.attempt(command);
         assert_eq!(ran.code, 0, "{command}: {ran:?}");
         ran
     }
@@ -63,7 +67,7 @@ impl Operator {
     /// Returns the name that the form proposes.
     fn press_silence_button(&self, server: &Server, id: &str) -> String {
         let visitor = Visitor::sign_in(server, &self.token);
-        let path = format!("/cluster/mute?id={id}");
+        let path = format!("/cluster/silence?id={id}");
         let page = visitor.get(&path).text(200);
         let name = between(between(&page, r#"name="name""#, '>'), r#"value=""#, '"');
         visitor.submit(&path, &format!("name={name}&seconds=7200&maintenance=no"));
@@ -111,18 +115,17 @@ async fn nobody_shortens_a_colleagues_silence_by_accident() {
     first.run("silence create a --for 7d");
     first.run("silence create upgrade b --for 7d");
     first.run("silence create c --at 2099-01-31T22:00 --for 2h");
-    first.run("cluster update c --mute --for 7d --yes");
+    first.run("silence create retired c --permanent");
     let before = of_first();
     assert_eq!(before.len(), 4, "{before:?}");
 
     for commands in [
-        "create --cluster a --for 30m; end --cluster a",
+        "create --cluster a --for 30m; end a --cluster a; end a --cluster a",
         "create a --for 30m; update a --for 10m; end a",
-        "update --cluster a --for 10m; end a --cluster a",
-        "create deploy a --for 30m; end a",
+        "create a --permanent; update a --for 10m; end a",
         "create upgrade c --for 30m; update upgrade --for 10m; end upgrade --cluster b; end upgrade",
         "create upgrade b --for 30m; end upgrade --cluster b",
-        "create c --at 2099-01-30T22:00 --for 1h; end c-tokyo",
+        "create retired c --permanent; end retired --cluster c",
     ] {
         for command in commands.split("; ") {
             script.run(&format!("silence {command} --yes"));
@@ -130,11 +133,26 @@ async fn nobody_shortens_a_colleagues_silence_by_accident() {
         }
         assert_eq!(first.silences().len(), before.len(), "{commands}");
     }
-    script.run("cluster update c --mute --for 10m --yes");
-    assert_eq!(of_first(), before);
+    for (command, text) in [
+        ("end upgrade", "--author robot:berlin"),
+        ("delete c", "--author robot:berlin"),
+        ("update a --for 10m", "--author robot:berlin"),
+        ("end upgrade --author robot:other", "belongs to robot:berlin"),
+        ("update new a --for 10m", "there is no silence"),
+        ("update --cluster a --for 10m", "name of the silence is missing"),
+        ("end --cluster a", "<NAME>"),
+        ("create c --at 2099-01-30T22:00 --for 1h", "a colleague's planned silence"),
+        ("create c --for 1h", "a colleague's planned silence"),
+        ("create all --region eu --permanent", "needs one"),
+        ("create b --permanent --maintenance", "a maintenance needs one"),
+    ] {
+        let refused = script.attempt(&format!("silence {command} --yes"));
+        assert!(refused.code != 0 && refused.err.contains(text), "{command}: {refused:?}");
+        assert_eq!(first.silences().len(), before.len(), "{command}");
+        assert_eq!(of_first(), before, "{command}");
+    }
 
-    let named = script.run("silence end upgrade");
-    assert!(named.err.contains("concerns that of robot:berlin"), "{named:?}");
+    script.run("silence end upgrade --author robot:berlin");
     assert_eq!(of_first().len(), 3);
 }
 
@@ -239,24 +257,36 @@ async fn random_commands_agree_with_a_plain_list_of_silences() {
     let mut list = PlainList::new();
     for step in 0..60 {
         let operator = operators.choose(&mut random).unwrap();
+        let before = list.clone();
         let command = random_command(&mut random, operator, &mut list);
+        let author =
+            before.get(command.split(' ').nth(1).unwrap()).map_or("", |it| it.author.as_str());
         println!("{}: {command}", operator.name);
         let is_running = |name: &str| list[name].start.is_none();
         match (step % 3, command.split(' ').collect::<Vec<_>>().as_slice()) {
             (0, ["end", name]) => Visitor::sign_in(&server, &operator.token)
-                .submit(&format!("/maintenance/end?name={name}"), ""),
+                .submit(&format!("/maintenance/end?name={name}&author={author}"), ""),
             (0, ["update", name, "--for", "+2h"]) if is_running(name) => {
-                Visitor::sign_in(&server, &operator.token)
-                    .submit(&format!("/maintenance/extend?name={name}"), "seconds=7200");
+                Visitor::sign_in(&server, &operator.token).submit(
+                    &format!("/maintenance/extend?name={name}&author={author}"),
+                    "seconds=7200",
+                );
             }
             (1, ["end", name]) => {
-                operator.call_twice(&server, step, "EndSilence", &json!({"name": name}));
+                operator.call_twice(
+                    &server,
+                    step,
+                    "EndSilence",
+                    &json!({"name": name, "author": author}),
+                );
             }
             (1, ["update", name, "--for", "+2h"]) => {
-                let request = json!({"name": name, "update": true, "extension": "7200s"});
+                let request =
+                    json!({"name": name, "author": author, "update": true, "extension": "7200s"});
                 operator.call_twice(&server, step, "SetSilence", &request);
             }
-            _ => drop(operator.json(&format!("silence {command} --yes"))),
+            (_, ["create", ..]) => drop(operator.json(&format!("silence {command} --yes"))),
+            _ => drop(operator.json(&format!("silence {command} --author {author} --yes"))),
         }
         if step % 10 == 0 {
             let id = CLUSTERS.choose(&mut random).unwrap();
@@ -288,21 +318,35 @@ async fn random_commands_agree_with_a_plain_list_of_silences() {
 #[tokio::test]
 async fn ending_by_cluster_spares_a_colleague_and_names_what_remains() {
     let (_server, [person, script]) = start().await;
-    person.run("cluster update a --mute");
+    person.run("silence create a --permanent");
     script.run("silence create deployment a --for 10m");
-    script.run("silence create retry a --for 10m");
     person.run("silence create migration a --for 8h");
-
-    let ended = script.run("silence end --cluster a");
+    let ended = script.run("silence end deployment --cluster a");
     assert_eq!(script.names(), "a\nmigration\n");
-    for hint in ["muster silence end migration", "muster cluster update a --unmute"] {
-        assert!(ended.err.contains(hint), "{ended:?}");
+    for name in ["migration", "a"] {
+        let hint = format!("muster silence end {name} --cluster a --author robot:berlin");
+        assert!(ended.err.contains(&hint), "{ended:?}");
     }
 
-    person.run("silence end migration");
-    assert_eq!(script.json("silence end --cluster a")["clusters"], 0);
-    assert_eq!(person.json("silence end --cluster a")["clusters"], 0);
-    assert_eq!(person.names(), "a\n");
+    assert_eq!(script.json("silence end a --cluster a")["clusters"], 0);
+    assert_eq!(person.json("silence end a --cluster a")["clusters"], 1);
+    assert_eq!(person.names(), "migration\n");
+}
+
+#[tokio::test]
+async fn an_outdated_link_leads_to_the_silence_of_its_author() {
+    let (server, [first, second]) = start().await;
+    first.run("silence create upgrade a --for 1h");
+    second.run("silence create upgrade a --for 1h");
+    for (operator, query, author) in [
+        (&first, "", &first.name),
+        (&second, "", &second.name),
+        (&first, "robot:tokyo", &second.name),
+    ] {
+        let path = format!("/maintenance/extend?name=upgrade&entry=outdated&author={query}");
+        let page = Visitor::sign_in(&server, &operator.token).get(&path).text(200);
+        assert!(page.contains(&format!("upgrade by {author}")), "{page}");
+    }
 }
 
 #[tokio::test]
@@ -337,34 +381,44 @@ async fn a_terminal_asks_only_if_silenced_time_is_removed() {
     let (_server, [first, second]) = start().await;
     first.run("silence create a --for 6h");
     first.run("silence create move b c --at 2099-01-31T22:00 --for 4h --yes");
-    first.run("cluster update c --mute");
+    first.run("silence create c --permanent");
     let before = first.silences();
 
     for command in [
         "update a --for 30m",
-        "create move b c --at 2099-02-02T22:00 --for 4h",
+        "update move --at 2099-02-02T22:00",
         "update move --remove-cluster c",
         "update c --for 1h",
     ] {
-        let shown = at_terminal(&second.cli, &format!("silence {command}"), || "n");
+        let shown =
+            at_terminal(&second.cli, &format!("silence {command} --author robot:berlin"), || "n");
         assert!(shown.contains("robot:berlin. To keep both"), "{shown}");
     }
     assert_eq!(first.silences(), before);
 
     unattended(&second.cli, "silence create reboot a --for 30m");
-    unattended(&second.cli, "silence update a --for +1h");
+    unattended(&second.cli, "silence update a --for +1h --author robot:berlin");
 }
 
 #[tokio::test]
-async fn of_two_silences_that_go_by_one_id_the_own_one_is_meant() {
+async fn a_silence_without_a_name_goes_by_the_id_of_its_cluster() {
     let (server, [first, second]) = start().await;
-    first.run("silence create a --at 2099-01-31T22:00 --for 4h --maintenance=false");
-    let planned = first.silences();
-    second.run("cluster update a --mute --for 2h");
-    second.run("silence update a --for +1h");
-    second.run("silence end a");
-    assert_eq!(first.silences(), planned);
+    let mute = |operator: &Operator, id| {
+        operator.call_twice(
+            &server,
+            id,
+            "SetAttributes",
+            &json!({"filter": {"ids": ["a"]}, "muted": true}),
+        );
+    };
+    mute(&first, 1);
+    assert_ne!(second.attempt("silence end a").code, 0);
+    second.run("silence end a --author robot:berlin");
+    assert_eq!(first.names(), "");
 
+    mute(&second, 2);
+    second.run("silence update a --reason known");
+    assert_eq!(second.silences()[0]["reason"], "known");
     let root = root_cli(&server.replicas, 0);
     assert!(root.ok_with(&["apply", "-f", "-"], &root.ok(&["export"])).contains("No changes"));
 }
@@ -379,7 +433,5 @@ async fn a_script_ends_only_its_silence_of_one_cluster() {
     assert_eq!(script.json("silence end deployment --cluster a")["clusters"], 0);
     assert_eq!(listed(&script)["deployment"].clusters, BTreeSet::from(["b".to_owned()]));
 
-    let shown = at_terminal(&script.cli, "silence end --cluster a", || "n");
-    assert!(shown.contains("robot:berlin"), "{shown}");
     assert_eq!(script.names(), "deployment\nmigration\n");
 }

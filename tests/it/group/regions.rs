@@ -161,7 +161,7 @@ async fn a_disconnected_region_causes_one_event() {
         cli.ok(&["cluster", "update", region, "--interval", "5s"]);
     }
     // The cluster in the connected region is silent for as long as the other one.
-    wait_event("ClusterLate");
+    wait_event("ClusterUnknown");
     let state = async |id: &str| {
         let request = Request::new(DescribeRequest { id: id.to_owned() });
         let described = FleetClient::new(client.channel.clone()).describe(request).await.unwrap();

@@ -162,7 +162,7 @@ async fn a_user_is_shown_as_a_login_would_find_it() {
     assert!(find("").err.contains("a value is required"), "{}", find("").err);
     let misspelled = "{id: corp, confg: {bindPW: wrong}}";
     let output = cli.run_with(&["connector", "check", "--config=-"], misspelled);
-    assert!(output.err.contains("config is missing or empty"), "{}", output.err);
+    assert!(output.err.contains("unknown settings: confg"), "{}", output.err);
     wait_audit_line(&replicas, &["CheckConnector", "connector:corp user:ann"]);
 }
 

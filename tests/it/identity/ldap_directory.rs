@@ -206,7 +206,8 @@ async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
         }
         let file = format!("role_bindings: {{'{principal}': [debugger, onCall]}}");
         assert!(admin.run_with(&["apply", "-f", "-"], &file).err.contains(right), "{file}");
-        assert!(run("doctor").out.contains(&format!("{principal} among the roles")));
+        let doctor = run("doctor");
+        assert!(doctor.out.contains(&format!("{principal} among the roles")), "{doctor:?}");
         assert!(!run("user describe ann").out.contains("debugger"), "{principal}");
         assert_eq!(run(&format!("auth set enterprise none {principal}")).code, 0);
     }

@@ -165,10 +165,10 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record("cluster outage", "--region=us --from=3h --until=2h");
     recorder.record("silence create", "upgrade --region=us --for=1h");
     recorder.record("silence create", "reboot spare --for=1h");
-    recorder.record_with("silence list", "", &["/maintenance/0"]);
+    recorder.record_with("silence list", "", &["/silences/0"]);
     recorder.record("silence describe", "upgrade");
     recorder.record("silence end", "upgrade");
-    recorder.record("silence end", "--cluster=spare");
+    recorder.record("silence end", "reboot --cluster=spare");
     recorder.record_with("status", "", &["/clusters/problems/0"]);
     recorder.record_with("cluster describe", "edge", &["/heartbeats/0", "/events/0"]);
     recorder.record_with("incident list", "--cluster=edge", &["/incidents/0"]);

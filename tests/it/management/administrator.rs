@@ -80,11 +80,11 @@ impl Administrator {
         Transcript::new(&self.cli, &self.replicas)
     }
 
-    /// The IDs in `cluster list`, without Muster itself.
+    /// The IDs in `cluster list`.
     pub(super) fn listed(&self, flags: &str) -> Vec<String> {
         let list = self.json(&format!("cluster list {flags}"));
         let ids = list["clusters"].as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap());
-        let mut ids: Vec<_> = ids.filter(|id| *id != "localhost").map(str::to_owned).collect();
+        let mut ids: Vec<_> = ids.map(str::to_owned).collect();
         ids.sort();
         ids
     }

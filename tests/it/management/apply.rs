@@ -417,10 +417,10 @@ async fn attributes_come_from_spreadsheets() {
         assert_eq!(run(&cli, "diff -f Fleet.CSV", "", 1).out, plan);
     }
     run(&cli, "apply -f Fleet.CSV", "", 0);
-    for muting in [["--for=1h", "--reason=short"], ["--reason=lab", "--region="]] {
-        cli.ok(&[["cluster", "update", "b", "--mute"].as_slice(), &muting].concat());
-        run(&cli, "diff --prune -f -", &cli.ok(&["cluster", "list", "-o", "csv"]), 0);
-    }
+    cli.ok(&["silence", "create", "short", "a", "--for=1h", "--maintenance=false"]);
+    run(&cli, "apply -f -", "clusters: {b: {muted: true, mute_reason: lab}}", 0);
+    run(&cli, "diff --prune -f -", &cli.ok(&["cluster", "list", "-o", "csv"]), 0);
+
     let capital = run(&cli, "diff -f -", "id,tier\na,Production\n", 1).out;
     assert!(capital.contains("Only the tier production makes a loss critical"), "{capital}");
     let invalid = run(&cli, "apply -f -", "id,tier,label:costCenter\na,x,1\nb,x,1 2\n", 2).err;

@@ -111,12 +111,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     let unprotected = DAMAGES.len() - DOWN.len();
     assert!(admin.run("status").out.contains(&format!("{unprotected} clusters are UNPROTECTED")));
     assert!(admin.ok("cluster describe auth").contains("all (not in force)"));
-    // Muster itself is healthy, and would come before `login` and `token` by its ID.
-    assert_eq!(
-        admin.json("cluster list --sort urgency")["clusters"][DAMAGES.len()]["id"],
-        "localhost"
-    );
-    let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="warning",acknowledged="false"}"#;
+    let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="critical",acknowledged="false"}"#;
     let open = |count: usize| {
         wait::until(series, || {
             admin.replicas.metrics(0).contains(&format!("{series} {count}\n")).then_some(())
@@ -208,7 +203,7 @@ async fn muster_is_degraded_without_its_own_registration_until_a_license_is_acti
 
     admin.cli.ok_with(&["license", "activate", "--no-register"], &code());
     admin.ok("enterprise heartbeat --enterprise");
-    admin.with_roles("fleetViewer", || assert!(admin.ok("cluster list").contains("localhost")));
+    admin.with_roles("fleetViewer", || assert!(!admin.ok("cluster list").contains("localhost")));
     admin.wait_json("status", "/health", "healthy");
     admin.wait_json("incident list", "/incidents", json!([]));
 }

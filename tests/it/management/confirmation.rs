@@ -78,7 +78,7 @@ async fn clusters_count_also_if_the_plan_does_not_name_them() {
     admin.ok("policy create old -l team=hr --principal group:old --role repoReader --yes");
     admin.write("p.yaml", "policies: {}");
     let commands = [
-        "cluster update -l team=hr --mute",
+        "cluster update -l team=hr --interval 2h",
         "silence create hr -l team=hr --for 1h",
         "policy create hr -l team=hr --principal group:hr --role repoReader",
         "apply --prune -f p.yaml",
@@ -192,10 +192,10 @@ async fn a_script_at_a_terminal_is_not_asked_about_what_it_spells_out() {
         "cluster label a team=data",
         "cluster update a --tier production",
         "silence create upgrade a --for 30m",
-        "silence end --cluster a",
+        "silence end upgrade --cluster a",
         "silence create data -l team=data --for 30m",
         "silence end data",
-        "cluster update a --mute",
+        "silence create a --permanent",
         "apply -f all.csv",
         "apply -f all.yaml",
         "receiver delete chat",
@@ -241,19 +241,19 @@ async fn a_question_shows_its_plan_also_if_the_output_is_redirected() {
 async fn durations_count_from_the_answer() {
     let admin = with_clusters(&[]).await;
     let now = || server_seconds(&admin);
-    for (command, query, pointer) in [
-        ("cluster update a b --mute", "cluster describe a", "/muted_until"),
-        ("silence create own a b", "silence list", "/single_clusters/0/end"),
-        ("silence create all -l team!=hr", "silence list", "/maintenance/0/end"),
-    ] {
+    for (name, clusters) in [("own", "a b"), ("all", "-l team!=hr")] {
+        let command = format!("silence create {name} {clusters}");
         let mut answered = 0;
         at_terminal(&admin.cli, &format!("{command} --for 1h"), || {
             let asked = now();
             answered = wait::until("the next second", || Some(now()).filter(|time| *time > asked));
             "y"
         });
-        let found = admin.json(query);
-        assert!(found.pointer(pointer).map(seconds) >= Some(answered + 3600), "{command}: {found}");
+        let found = admin.json(&format!("silence describe {name}"));
+        assert!(
+            found.pointer("/silences/0/end").map(seconds) >= Some(answered + 3600),
+            "{command}: {found}"
+        );
     }
 }
 

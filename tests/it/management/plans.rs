@@ -106,13 +106,16 @@ async fn plans_name_the_incidents_that_end_and_begin() {
     admin.ok("cluster update a --tier production --interval 1s");
     admin.wait_json("incident list", "/incidents/0/severity", "critical");
     let ends = "Open critical incidents end although the problem persists, for 1 cluster: a\n";
-    assert!(admin.ok("cluster update a b --mute --dry-run").ends_with(ends));
+    assert!(admin.ok("silence create both a b --permanent --dry-run").ends_with(ends));
     admin.fails("silence create all -l env!=prod --for 1h --yes", 0, ends);
     admin.wait_json("incident list", "/incidents", json!([]));
     for command in ["silence end all", "cluster label a env=prod"] {
         let plan = admin.ok(&format!("{command} --dry-run"));
         assert!(plan.contains("Silence all no longer covers"), "{plan}");
-        assert!(plan.ends_with("New critical incidents open for 1 cluster: a\n"), "{plan}");
+        assert!(
+            plan.ends_with("If the problem lasts, new critical incidents open for 1 cluster: a\n"),
+            "{plan}"
+        );
     }
 }
 
@@ -183,11 +186,11 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     let effects = |line: &str| admin.json(&format!("silence {line}"))["effects"].clone();
     let of_window = [effects("create work -l team=hr --for 1h"), effects("end work")];
     assert_eq!(effects("create work a --for 1h"), of_window[0]);
-    assert!(admin.json("silence list")["single_clusters"][0]["start"].is_string());
+    assert!(admin.json("silence list")["silences"][0]["start"].is_string());
     assert_eq!(effects("create work a --for 9h"), of_window[0], "an extension hides more");
     assert_eq!(effects("create work a --for 2h")[0]["kind"], "maintenance_shortens");
     admin.ok("silence create wide -l team --for 1h");
-    let plan = admin.ok("silence end --cluster a --dry-run");
+    let plan = admin.ok("silence end work --cluster a --dry-run");
     assert!(plan.contains("a stays in the silence \"wide\""), "{plan}");
     assert_eq!(effects("end work"), of_window[1]);
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));

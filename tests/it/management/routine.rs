@@ -240,7 +240,7 @@ async fn an_id_with_a_comma_is_one_id_if_it_is_or_was_registered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_silence_counts_as_silenced() {
     let admin = fleet_in_two_regions().await;
-    admin.ok("cluster update a --mute");
+    admin.ok("silence create a --permanent");
     admin.ok("silence create b --for 1h");
 
     assert!(admin.ok("silence list").contains("2 of 3 clusters are silenced"));
@@ -297,9 +297,12 @@ async fn an_update_says_that_its_tier_is_no_filter() {
     let admin = fleet_in_two_regions().await;
     let doubt = "use --selector tier=dev";
     assert!(
-        admin.run("cluster update -l team=data --tier dev --mute --dry-run").err.contains(doubt)
+        admin
+            .run("cluster update -l team=data --tier dev --interval 2h --dry-run")
+            .err
+            .contains(doubt)
     );
-    for command in ["-l team=data --tier dev", "b --tier dev --mute"] {
+    for command in ["-l team=data --tier dev", "b --tier dev --interval 2h"] {
         assert!(!admin.run(&format!("cluster update {command} --dry-run")).err.contains(doubt));
     }
 }

@@ -223,7 +223,7 @@ async fn a_snapshot_of_the_databases_replaces_the_server() {
         login configuration  1      http://127.0.0.1:1658/
 
         NOT MIGRATED                  REASON
-        last heartbeats               a cluster is PENDING, with an unknown version, until its next heartbeat
+        last heartbeats               a cluster and its version are unknown until its next heartbeat
         signing keys, refresh tokens  users of applications such as Console have to log in again
         connector hub                 every account of this public service could sign in: set orgs, or allowAnyAccount: true to admit them; its provider could sign in as any user of the connector directory: set allowedEmailDomains to the domains of its own users
 

@@ -38,7 +38,8 @@ async function assertReadable(element) {
 async function populate(site) {
   const admin = (line) => site.group.admin(line.split(' '));
   for (const id of [MARKUP, 'muted', 'serviced']) await site.addCluster(id);
-  await admin('cluster update muted --mute --region eu --tier production');
+  await admin('cluster update muted --region eu --tier production');
+  await admin('silence create muted --permanent');
   await admin('silence create upgrade serviced --for 2h');
   await admin(`receiver create webhook ops ${site.otherUrl}/hook`);
   await site.addRobot('backup', 'fleetViewer');

@@ -77,7 +77,7 @@ export function taskScenarios(site) {
       await send('Set the roles');
       assert.equal(await page.getByRole('status').innerText(), 'robot:typed now has fleetViewer, licenseAdmin.');
 
-      await page.goto(`${site.url}/cluster/mute?id=contested`);
+      await page.goto(`${site.url}/cluster/silence?id=contested`);
       await page.context().clearCookies();
       await send('Create the silence');
       assert.match(await page.locator('main').innerText(), /Nothing was changed: your session had ended/);

@@ -378,16 +378,17 @@ impl StoryCheck<'_> {
         if let Some(first_silence) = self.story.silences.first()
             && !self.story.is_muted
         {
-            let overlaps =
-                |time| self.story.silences.iter().map(|it| overlap(time, it)).sum::<u64>();
-            let mut unplanned = length(&faults).saturating_sub(faults.iter().map(overlaps).sum());
-            if faults.iter().any(|it| it.start < first_silence.start) {
-                unplanned += slack(&faults);
+            // An outage of Muster can hide whether the fault or the silence came first.
+            if self.has_outage_of_muster() {
+                return Ok(());
             }
-            return require(
-                self.has_outage_of_muster() || down + silent <= unplanned,
-                "it was planned",
-            );
+            if faults.iter().all(|it| it.start >= first_silence.start) {
+                let overlaps =
+                    |time| self.story.silences.iter().map(|it| overlap(time, it)).sum::<u64>();
+                let unplanned = length(&faults).saturating_sub(faults.iter().map(overlaps).sum());
+                return require(down + silent <= unplanned, "it was planned");
+            }
+            require(planned == 0, "it began before the silence")?;
         }
 
         let outages = self.times_of(|fault| !is_absence(fault));

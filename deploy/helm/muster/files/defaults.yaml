@@ -204,6 +204,7 @@ monitoring:
     enabled: false
     labels: {}
     runbookURL: ""
+    incidents: false
   dashboards:
     enabled: false
     labels: {grafana_dashboard: "1"}

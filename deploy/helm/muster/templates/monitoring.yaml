@@ -41,7 +41,11 @@ spec:
   {{- $problem = printf "%s/problems.md#{{ $labels.problem }}" (trimSuffix ".md" $runbooks) }}
 {{- end }}
 {{- $groups := list }}
-{{- range list "recording" "alerts" }}
+{{- $files := list "recording" "alerts" }}
+{{- if .Values.monitoring.prometheusRule.incidents }}
+  {{- $files = append $files "incidents" }}
+{{- end }}
+{{- range $files }}
   {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | replace $exampleProblem $problem | fromYaml }}
   {{- $groups = concat $groups $rules.groups }}
 {{- end }}

@@ -127,7 +127,7 @@ pub(crate) fn rehearse(
     };
     let mut ids = Vec::new();
     for (id, cluster) in run.search.scan(query.candidates(state)) {
-        if !query.selects_for_change(state.fleet(), id, cluster, now) {
+        if !query.matches(state.fleet(), id, cluster, now) {
             continue;
         }
         if ends_maintenance && cluster.attributes.as_deref().is_some_and(has_only_planned) {

@@ -9,7 +9,7 @@ use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
-use muster_state::fleet::tiers::{PRODUCTION, loss_severity};
+use muster_state::fleet::tiers::{is_production, loss_severity};
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
@@ -161,7 +161,7 @@ pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> Cluster
         ClusterUrgency::Muted
     } else if !has_problem || is_planned() {
         ClusterUrgency::Normal
-    } else if is_serious && cluster.tier() == PRODUCTION {
+    } else if is_serious && is_production(cluster.tier()) {
         ClusterUrgency::Critical
     } else {
         ClusterUrgency::Warning
@@ -183,6 +183,7 @@ pub(super) fn describe(
         HeartbeatRecord { time: time.to_proto(), result: result_message(result).into() }
     });
     let events = search.scan(state.events().of_cluster(id).rev());
+    let events = events.filter(|event| !state.events().repeats_outage(event));
     let planned = monitoring.planned_silences().iter();
     let running =
         planned.filter(|parsed| !parsed.silence.is_waiting() && parsed.selects(id, cluster));

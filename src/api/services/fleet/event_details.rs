@@ -67,5 +67,5 @@ fn problem(details: &Details) -> Option<&str> {
 }
 
 fn liveness(outage: &Outage) -> Liveness {
-    if outage.is_absence() { Liveness::Unknown } else { Liveness::Down }
+    if outage.is_down() { Liveness::Down } else { Liveness::Unknown }
 }

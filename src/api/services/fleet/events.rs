@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_log::FleetEventKind;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
-use muster_state::events::{
-    Event, EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
-};
+use muster_state::events::{Event, EventLog, event_id, parse_event_id, severity_name};
+use muster_state::fleet::OWN_ID;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State};
 use muster_system::saturating_cast;
@@ -26,7 +24,7 @@ pub(crate) fn event_message(event: &Event) -> FleetEvent {
     FleetEvent {
         id: event_id(event),
         time: event.time.to_proto(),
-        r#type: kind_name(event.kind()),
+        r#type: event.type_name(),
         subject: record.subject,
         region: record.region,
         tier: record.tier,
@@ -46,8 +44,8 @@ pub(crate) fn event_message(event: &Event) -> FleetEvent {
 /// A checked request for events.
 #[derive(Debug)]
 pub(super) struct EventFilter {
-    /// `None` = all. Names that this release does not know match no event.
-    kinds: Option<BTreeSet<FleetEventKind>>,
+    /// In lower case. Empty = all.
+    types: BTreeSet<String>,
     /// Empty = all.
     cluster: String,
     since: LogTime,
@@ -62,10 +60,8 @@ pub(super) struct EventFilter {
 
 impl EventFilter {
     pub(super) fn new(request: EventsRequest) -> Result<EventFilter, Status> {
-        let names: BTreeSet<String> = request.types.iter().map(|it| it.to_lowercase()).collect();
-        let kinds = all_kinds().filter(|kind| names.contains(&kind_name(*kind).to_lowercase()));
         Ok(EventFilter {
-            kinds: (!names.is_empty()).then(|| kinds.collect()),
+            types: request.types.iter().map(|it| it.to_lowercase()).collect(),
             since: log_time("since", request.since.as_ref())?.unwrap_or(LogTime::NEVER),
             after: optional_event_id("after_id", &request.after_id)?,
             before: optional_event_id("before_id", &request.before_id)?
@@ -76,10 +72,17 @@ impl EventFilter {
         })
     }
 
-    fn matches(&self, event: &Event) -> bool {
-        self.kinds.as_ref().is_none_or(|kinds| kinds.contains(&event.kind()))
+    fn matches(&self, events: &EventLog, event: &Event) -> bool {
+        // Muster's own registration is no cluster of the fleet.
+        let is_selected = if self.cluster.is_empty() {
+            event.cluster() != Some(OWN_ID)
+        } else {
+            event.subject == self.cluster
+        };
+        is_selected
             && event.sequence < self.before
-            && (self.cluster.is_empty() || event.subject == self.cluster)
+            && (self.types.is_empty() || self.types.contains(&event.type_name().to_lowercase()))
+            && !events.repeats_outage(event)
     }
 }
 
@@ -131,7 +134,8 @@ fn first_position(search: &Search, events: &EventLog, filter: &EventFilter) -> u
         if is_known && sequence <= events.last() { sequence } else { position_at(events, time) }
     });
     let position = position.max(position_before(events, filter.since));
-    let matching = search.scan(events.after(position).rev()).filter(|event| filter.matches(event));
+    let matching =
+        search.scan(events.after(position).rev()).filter(|event| filter.matches(events, event));
     matching.take(filter.last).last().map_or(position, |first| first.sequence - 1)
 }
 
@@ -159,7 +163,7 @@ fn next_message(
     let mut last = None;
     for event in search.scan(events.after(position)) {
         last = Some(event);
-        if filter.matches(event) {
+        if filter.matches(events, event) {
             found.push(event_message(event));
         }
         if found.len() >= MESSAGE_EVENTS_MAX {

@@ -120,29 +120,19 @@ impl Query {
                 || self.is_unheard_long_enough(cluster, fleet.last_heartbeat(cluster), now))
     }
 
-    /// Everything except the time without heartbeats.
+    /// Everything except the time without heartbeats. Muster's own registration is no cluster of the
+    /// fleet, so only its ID selects it.
     pub(super) fn matches_properties(&self, id: &str, cluster: &Cluster) -> bool {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         (self.id_prefix.is_empty() || id.starts_with(&self.id_prefix))
             && is_in(&self.ids, id)
+            && (!cluster.is_own_registration(id) || self.ids.contains(id))
             && self.matches_state(cluster)
             && is_in(&self.regions, cluster.region())
             && is_in(&self.tiers, cluster.tier())
             && cluster.matches(id, &self.selector)
             && self.matches_version(cluster.version())
             && (self.text.is_empty() || self.matches_text(id, cluster))
-    }
-
-    /// Muster's own registration is no cluster of the fleet, so a change must name it by its ID.
-    pub(super) fn selects_for_change(
-        &self,
-        fleet: &Fleet,
-        id: &str,
-        cluster: &Cluster,
-        now: LogTime,
-    ) -> bool {
-        self.matches(fleet, id, cluster, now)
-            && (!cluster.is_own_registration(id) || self.ids.contains(id))
     }
 
     fn matches_state(&self, cluster: &Cluster) -> bool {
@@ -224,18 +214,20 @@ pub(super) fn page(
     Ok(ListResponse {
         clusters,
         next_page_token,
-        total: saturating_cast::<u64>(state.fleet().len()),
+        total: total(state.fleet()),
         index: state.index(),
         time: now.to_proto(),
         counts: counts(state),
-        own_registration: own_registration(state, now),
     })
 }
 
-fn own_registration(state: &State, now: LogTime) -> Option<ClusterCount> {
-    let own = fleet_cluster(state, SELF_ID, state.fleet().get(SELF_ID)?, now);
-    let count = ClusterCount { state: own.state, region: own.region, tier: own.tier, clusters: 1 };
-    own.enterprise_server.then_some(count)
+fn own_registration(fleet: &Fleet) -> Option<&Cluster> {
+    fleet.get(SELF_ID).filter(|it| it.is_own_registration(SELF_ID))
+}
+
+/// Without Muster's own registration.
+pub(super) fn total(fleet: &Fleet) -> u64 {
+    saturating_cast::<u64>(fleet.len()) - u64::from(own_registration(fleet).is_some())
 }
 
 /// The page token is the last ID.
@@ -400,9 +392,13 @@ fn take_page<'a>(
 }
 
 fn counts(state: &State) -> Vec<ClusterCount> {
+    let own = own_registration(state.fleet()).map(|it| (it.region(), it.tier(), it.health.status));
     let groups = state.fleet().counts().groups();
     let by_status = groups.flat_map(|(region, tier, group)| {
-        let counts = group.by_status().filter(|(_, clusters)| *clusters > 0);
+        let counts = group.by_status().map(move |(status, clusters)| {
+            (status, clusters.saturating_sub(u64::from(own == Some((region, tier, status)))))
+        });
+        let counts = counts.filter(|(_, clusters)| *clusters > 0);
         counts.map(move |(status, clusters)| ClusterCount {
             state: state_message(status).into(),
             region: region.to_owned(),
@@ -454,12 +450,11 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     SummaryResponse {
         liveness_counts,
         troubled,
-        total: saturating_cast::<u64>(fleet.len()),
+        total: total(fleet),
         counts: counts(state),
         problems: problems
             .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))
             .collect(),
-        own_registration: own_registration(state, now),
         managed: count_managed(search, state),
         in_maintenance,
         silenced_clusters: Some(silenced_clusters),

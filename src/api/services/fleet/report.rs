@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
 use muster_state::fleet::health::timeline::Timeline;
-use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_clusters};
+use muster_state::fleet::{Cluster, DeletedCluster, count_licensed_clusters};
 use muster_state::time::TICK;
 use muster_state::{LogTime, State};
-use muster_system::saturating_cast;
 use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::log_time;
 use super::availability::{add_history, availability};
 use super::cluster::state_message;
+use super::liveness::evaluated_liveness;
 use super::query::{MESSAGE_BYTES_TARGET, Query, page_size};
 use super::version::Version;
 use crate::search::Search;
@@ -68,11 +68,10 @@ pub(super) fn page(
         clusters,
         since: period.start.to_proto(),
         until: period.end.to_proto(),
-        total: saturating_cast::<u64>(fleet.len()),
+        total: super::query::total(fleet),
         license: Some(license_use(state, now)),
         muster: Some(muster_report(state, &period, request.with_downtimes)),
         forgotten_until: forgotten_until.to_proto().filter(|_| is_incomplete),
-        has_own_registration: fleet.get(OWN_ID).is_some_and(|it| it.is_own_registration(OWN_ID)),
     })
 }
 
@@ -175,6 +174,8 @@ fn cluster_report(
     };
     if deleted_at.is_none() {
         report.set_state(state_message(cluster.health.status));
+        report.set_liveness(evaluated_liveness(cluster));
+        report.outage_start = state.evaluator().outage_start(cluster).and_then(LogTime::to_proto);
         report.uses_license = own_id(state) != Some(id);
     }
     report

@@ -17,7 +17,6 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::{EntryProblem, Problems, SourceLocation};
 use crate::apply::request::Request;
 use crate::client::connect::Server;
-use crate::cluster::update::with_only_own_mute;
 
 /// Attributes of a registered cluster. Those that are absent stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -26,7 +25,7 @@ pub(in crate::apply) struct Cluster {
     /// Empty: none.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::apply) region: Option<String>,
-    /// Empty: none. A lost cluster of the tier `production` is critical.
+    /// Empty: none. An outage is critical in the tier `production`, and without a tier.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::apply) tier: Option<String>,
     /// `null` removes a label. Other labels stay, except with `--prune`.
@@ -100,7 +99,6 @@ impl Kind for Cluster {
         let Some(stored) = target.stored else {
             return Ok(Outcome::UnknownCluster("it is not registered: enroll it first".to_owned()));
         };
-        let stored = &with_only_own_mute(stored.clone());
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {
             return Err(EntryProblem::new("mute_reason", "it needs muted: true"));

@@ -1,5 +1,6 @@
 //! The disruptions of feature level 9, which keep their first trouble.
 
+use crate::fleet::tiers::loss_severity;
 use crate::incidents::Incident;
 use muster_log::{FleetEventKind, Severity};
 
@@ -7,7 +8,7 @@ use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
 use crate::monitoring::Monitor;
 use crate::monitoring::alarms::disruption::{common_problem, disruption_event};
-use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
+use crate::monitoring::alarms::majority::{Scope, Share};
 
 impl Monitor<'_> {
     /// Starts or escalates a disruption, if most clusters share the outage that has just been confirmed.
@@ -21,7 +22,7 @@ impl Monitor<'_> {
             return;
         }
         let Some((_, cluster)) = self.fleet.get_shared(id) else { return };
-        let severity = disruption_severity(cluster.tier());
+        let severity = loss_severity(cluster.tier());
         let shares = self.fleet.shares();
 
         for scope in Scope::around(cluster.region()) {

@@ -1,6 +1,7 @@
 //! How earlier levels monitor the fleet.
 
 mod level10;
+pub(crate) mod level11;
 pub(crate) mod level2;
 pub(super) mod level7;
 pub(crate) mod level8;

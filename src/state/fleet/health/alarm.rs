@@ -5,7 +5,6 @@ use muster_log::{self as log, Severity};
 use muster_types::component::Component;
 
 use super::record::ClusterHealth;
-use crate::fleet::tiers::loss_severity;
 use crate::time::LogTime;
 
 /// The name of [`Trouble::Absence`] in stored alarms and incidents.
@@ -100,8 +99,8 @@ impl Alarm {
         self.is_confirmed() && self.is_watched
     }
 
-    pub(crate) fn severity(self, tier: &str) -> Severity {
-        if self.stage >= Stage::Urgent { loss_severity(tier) } else { Severity::Warning }
+    pub(crate) fn severity(self, of_loss: Severity) -> Severity {
+        if self.stage >= Stage::Urgent { of_loss } else { Severity::Warning }
     }
 
     pub(crate) fn load(record: &log::Alarm) -> Alarm {

@@ -64,6 +64,8 @@ pub(crate) struct Irregularities {
     /// Up to feature level 10: the maintenance during which the cluster fell silent.
     pub(crate) maintenance_at_level_10: LastSilence,
     pub(crate) timeline: Timeline,
+    /// The start of a current outage whose first periods the timeline may have merged.
+    pub(crate) long_outage_start: LogTime,
     pub(crate) alarm: Option<Alarm>,
     /// When the last urgent alarm ended.
     pub(crate) alarm_ended: LogTime,
@@ -215,6 +217,10 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
+    pub(crate) fn long_outage_start(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.long_outage_start)
+    }
+
     pub(crate) fn last_silence(&self) -> LastSilence {
         self.irregular.as_ref().map_or(LastSilence::None, |it| it.last_silence)
     }
@@ -245,6 +251,7 @@ impl ClusterHealth {
             locked_out: record.locked_out(),
             agent_seen: record.agent_seen(),
             timeline: Timeline::load(record),
+            long_outage_start: record.long_outage_start(),
             alarm: record.alarm.as_ref().map(Alarm::load),
             alarm_ended: record.alarm_ended(),
             has_ignored_report: record.has_ignored_report,
@@ -296,6 +303,7 @@ impl ClusterHealth {
             has_incidents: self.has_incidents,
             downtimes: irregular.timeline.periods,
             days: irregular.timeline.days,
+            long_outage_start_us: irregular.long_outage_start.as_micros(),
             alarm: irregular.alarm.map(Alarm::to_proto),
             alarm_ended_us: irregular.alarm_ended.as_micros(),
             has_ignored_report: irregular.has_ignored_report,

@@ -139,7 +139,7 @@ impl Timeline {
         }
     }
 
-    pub(crate) fn is_planned(&self) -> bool {
+    pub fn is_planned(&self) -> bool {
         self.current().is_some_and(|period| period.is_planned)
     }
 
@@ -148,6 +148,14 @@ impl Timeline {
         let outage = self.outages().next_back().unwrap_or_default();
         let first = outage.iter().find(|period| Liveness::of(period) != Liveness::Excused);
         self.is_planned() && first.is_some_and(|period| period.is_planned)
+    }
+
+    /// Whether the cluster is not up, and a part of this outage has lowered its availability.
+    pub(crate) fn has_unplanned_outage(&self) -> bool {
+        let outage = self.outages().next_back().unwrap_or_default();
+        let is_unplanned =
+            |period: &Downtime| !period.is_planned && Liveness::of(period) != Liveness::Excused;
+        outage.last().is_some_and(|last| last.end().is_none()) && outage.iter().any(is_unplanned)
     }
 
     /// Planned downtime counts as up.

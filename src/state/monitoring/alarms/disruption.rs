@@ -7,10 +7,11 @@
 //! notifies nobody. Reported failures start it when the outage of one cluster is confirmed.
 //! Absences start it when most clusters have been absent for as long as a confirmation takes.
 
+use crate::fleet::tiers::loss_severity;
 use crate::incidents::{Incident, IncidentUpdate};
 use muster_log::{AbsentMajority, FleetEventKind, IncidentKind, Severity};
 
-use super::majority::{Scope, Share, disruption_severity};
+use super::majority::{Scope, Share};
 use crate::events::{Closure, Details, Event, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::Trouble;
@@ -58,7 +59,7 @@ impl Monitor<'_> {
             return;
         }
         let Some((_, cluster)) = self.fleet.get_shared(id) else { return };
-        let severity = disruption_severity(cluster.tier());
+        let severity = loss_severity(cluster.tier());
         let shares = self.fleet.shares();
 
         for scope in Scope::around(cluster.region()) {

@@ -12,8 +12,9 @@ use muster_types::component::Component;
 use crate::LogTime;
 use crate::fleet::health::status::Status;
 use crate::fleet::health::timeline::Liveness;
-use crate::fleet::tiers::PRODUCTION;
+use crate::fleet::tiers::{is_production, loss_severity};
 use crate::fleet::{Cluster, Fleet, OWN_ID};
+use crate::level::Feature;
 use crate::monitoring::Evaluator;
 
 /// Smaller regions are never disrupted.
@@ -55,12 +56,6 @@ impl Scope {
     }
 }
 
-/// The severity of a disruption that affects a cluster of this tier. A cluster without a tier may
-/// be in production, and a fleet without tiers has no other way to page.
-pub(crate) fn disruption_severity(tier: &str) -> Severity {
-    if tier == PRODUCTION || tier.is_empty() { Severity::Critical } else { Severity::Warning }
-}
-
 /// The watched clusters of a scope.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Share {
@@ -76,7 +71,7 @@ pub(crate) struct Share {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Affected {
     pub(crate) clusters: u64,
-    /// The highest [`disruption_severity`] among them.
+    /// The highest [`loss_severity`] among them.
     pub(crate) severity: Severity,
 }
 
@@ -84,7 +79,7 @@ impl Affected {
     fn add(&mut self, clusters: u64, tier: &str) {
         if clusters > 0 {
             self.clusters += clusters;
-            self.severity = self.severity.max(disruption_severity(tier));
+            self.severity = self.severity.max(loss_severity(tier));
         }
     }
 }
@@ -173,7 +168,10 @@ impl Evaluator<'_> {
         let mut unhealthy = fleet.counts.unhealthy_after(None);
         for (_, id) in unhealthy.by_ref().take(SEARCHED_MAX) {
             let Some(cluster) = fleet.get(id) else { continue };
-            let is_relevant = disruption_severity(cluster.tier()) == Severity::Critical
+            let is_in_maintenance =
+                cluster.health.in_maintenance && self.entry.has(Feature::LastingOutages);
+            let is_relevant = is_production(cluster.tier())
+                && !is_in_maintenance
                 && !cluster.is_muted()
                 && !cluster.is_own_registration(id)
                 && scope.region().is_none_or(|region| region == cluster.region());

@@ -164,7 +164,9 @@ impl Evaluator<'_> {
         new.liveness = self.evaluate_liveness(cluster, now, next);
         new.downtime = match new.liveness {
             Liveness::Up => CurrentDowntime::None,
-            Liveness::Down(_) | Liveness::Absent if maintenance_end.is_some() => {
+            Liveness::Down(_) | Liveness::Absent
+                if maintenance_end.is_some() && !self.stays_downtime(cluster) =>
+            {
                 CurrentDowntime::Planned
             }
             Liveness::Down(_) | Liveness::Absent | Liveness::Excused => CurrentDowntime::Unplanned,

@@ -12,9 +12,8 @@ use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage};
 use crate::fleet::health::record::LastSilence;
 use crate::fleet::health::status::Status;
-use crate::fleet::tiers::loss_severity;
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
-use crate::level::Feature;
+use crate::level::{AppliedEntry, Feature};
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::evidence::causes::Cause;
 use crate::monitoring::{Evaluator, Monitor};
@@ -157,7 +156,7 @@ impl Monitor<'_> {
             if kind == IncidentKind::ClusterUnheard {
                 self.update_alarm_incident(id, cluster, held_back_by.is_some(), &mut facts);
             } else {
-                let problem = problem_of(kind, cluster);
+                let problem = problem_of(kind, cluster, self.entry);
                 self.update_incident(kind, id, cluster, problem, silenced_by.is_some(), &mut facts);
             }
         }
@@ -388,7 +387,11 @@ pub(crate) fn take(facts: &mut Vec<Event>, kinds: &[FleetEventKind]) -> Option<E
 }
 
 /// The type and severity of the cluster's problem for a kind of incident that needs no alarm.
-fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, Severity)> {
+fn problem_of(
+    kind: IncidentKind,
+    cluster: &Cluster,
+    entry: AppliedEntry,
+) -> Option<(FleetEventKind, Severity)> {
     use FleetEventKind as Kind;
     let health = &cluster.health;
     let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
@@ -401,7 +404,7 @@ fn problem_of(kind: IncidentKind, cluster: &Cluster) -> Option<(FleetEventKind, 
         }
         _ => health
             .unprotected_cause()
-            .map(|_| (Kind::ClusterUnprotected, loss_severity(cluster.tier()))),
+            .map(|_| (Kind::ClusterUnprotected, entry.loss_severity(cluster.tier()))),
     }
 }
 

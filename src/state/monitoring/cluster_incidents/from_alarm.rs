@@ -1,13 +1,14 @@
 //! Keeps the incident of a cluster equal to its alarm.
 //!
 //! The incident always names the current problem, but notifies again only if it becomes more
-//! severe, if the cluster becomes LOST, or for a trouble that is new to the incident.
+//! severe, or for a trouble that is new to the incident.
 
 use crate::incidents::Incident;
 use muster_log::{FleetEventKind as Kind, IncidentKind, Severity};
 use muster_types::component::Component;
 
 use super::facts::take;
+use crate::earlier_levels::monitoring::level11::has_new_stage_at_level_11;
 use crate::events::{Details, Event, Outage, OutageStage, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Trouble};
@@ -45,7 +46,7 @@ impl Monitor<'_> {
         let open = self.incidents.find_open(INCIDENT, id).cloned();
         let is_new_trouble = open.as_ref().is_some_and(|it| is_new(it, alarm.trouble));
         let notifies =
-            open.as_ref().is_none_or(|it| is_new_trouble || is_worse(it, &problem, alarm));
+            open.as_ref().is_none_or(|it| is_new_trouble || self.is_worse(it, &problem, alarm));
 
         let is_up = cluster.health.timeline().liveness() == Liveness::Up && !cluster.health.overdue;
         if notifies {
@@ -74,6 +75,12 @@ impl Monitor<'_> {
         for fact in facts.iter_mut().filter(|fact| fact.kind() == Kind::ClusterRecovered) {
             fact.severity = Severity::None;
         }
+    }
+
+    fn is_worse(&self, incident: &Incident, problem: &Event, alarm: Alarm) -> bool {
+        problem.severity != incident.severity()
+            || (!self.entry.has(Feature::SingleAlerts)
+                && has_new_stage_at_level_11(incident, problem, alarm))
     }
 
     fn shared_page(
@@ -105,11 +112,10 @@ impl Monitor<'_> {
             outage.is_intermittent =
                 alarm.is_confirmed() && self.evaluator().is_intermittent(cluster);
         }
-        event.with_severity(alarm.severity(cluster.tier()))
+        event.with_severity(alarm.severity(self.entry.loss_severity(cluster.tier())))
     }
 
-    /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
-    /// `ClusterLost` whatever the cause is.
+    /// The stored kind of the event follows from the state, whatever the cause is.
     fn outage_fact(&self, id: &str, cluster: &Cluster) -> Event {
         let health = &cluster.health;
         let liveness = health.timeline().liveness();
@@ -175,22 +181,6 @@ fn is_new(incident: &Incident, trouble: Trouble) -> bool {
         Trouble::Down(Component::Paused) => false,
         _ => !incident.troubles.iter().any(|known| known.resembles(trouble)),
     }
-}
-
-/// Whether the problem has another severity than the incident, or has reached a stage that the
-/// incident has not had.
-fn is_worse(incident: &Incident, problem: &Event, alarm: Alarm) -> bool {
-    if problem.severity != incident.severity() {
-        return true;
-    }
-    // Somebody is working on this outage, and knows that it lasts.
-    if alarm.is_confirmed() && incident.acknowledgement().is_some() {
-        return false;
-    }
-
-    let mut starts = incident.updates.iter().filter(|update| update.is_start());
-    let is_last_stage = [Kind::ClusterLost, Kind::ClusterUnobserved].contains(&problem.kind());
-    is_last_stage && starts.all(|start| start.event.kind() != problem.kind())
 }
 
 /// The end of an incident that has stayed open until the cluster was stable.

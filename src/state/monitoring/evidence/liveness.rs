@@ -129,7 +129,8 @@ impl Evaluator<'_> {
         let last_report = self.last_report(cluster).max(cluster.created_at);
         let due = (last_report + self.interval(cluster)).min(now);
         let cause = self.cause(cluster, now);
-        let is_planned = self.maintenance_end(cluster, now).is_some();
+        let is_planned =
+            self.maintenance_end(cluster, now).is_some() && !self.stays_downtime(cluster);
         let period = |start: LogTime, is_planned| {
             Downtime {
                 is_planned,
@@ -150,12 +151,15 @@ impl Evaluator<'_> {
                 let start = self.report_absence(cluster).unexcused_at(1).min(now);
                 // An excused period without any duration is dropped.
                 let mut periods = vec![excused_period(DowntimeCause::Excused, due)];
-                // The time before the start of a maintenance stays unplanned.
+                // An absence is noticed late, so it may have begun before the maintenance.
                 let planned_since = self.monitoring.planned_silences.start_for(cluster, now);
-                if is_planned && start < planned_since && planned_since <= now {
-                    periods.extend([period(start, false), period(planned_since, true)]);
-                } else {
+                let began_before = is_planned && start < planned_since && planned_since <= now;
+                if !began_before {
                     periods.push(period(start, is_planned));
+                } else if self.entry.has(Feature::LastingOutages) {
+                    periods.push(period(start, cluster.health.timeline().is_planned()));
+                } else {
+                    periods.extend([period(start, false), period(planned_since, true)]);
                 }
                 periods
             }
@@ -221,7 +225,9 @@ impl Monitor<'_> {
         }
 
         let periods = self.evaluator().periods_until(cluster, liveness, now);
+        let start = self.evaluator().start_to_keep(cluster, liveness);
         self.fleet.modify(id, |cluster| {
+            cluster.health.irregular.get_or_insert_default().long_outage_start = start;
             let timeline = cluster.health.timeline_mut();
             if liveness == Liveness::Up {
                 timeline.end(now);

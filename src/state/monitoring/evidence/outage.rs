@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use muster_log::Downtime;
 
-use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::fleet::health::timeline::Liveness;
 use crate::level::Feature;
 use crate::monitoring::Evaluator;
+use crate::{LogTime, limits};
 
 fn is_trouble(period: &Downtime) -> bool {
     Liveness::of(period) != Liveness::Excused
@@ -29,6 +29,10 @@ impl Evaluator<'_> {
             return None;
         }
         let first = periods.first()?;
+        if let Some(kept) = cluster.health.long_outage_start().known() {
+            // The stored time is in the future after the clock was set back.
+            return Some(kept.min(first.start()));
+        }
         if !Liveness::of(first).is_unknown() {
             return Some(first.start());
         }
@@ -49,6 +53,25 @@ impl Evaluator<'_> {
             (first.start() - self.interval(cluster))
                 .max(previous_end.unwrap_or(cluster.created_at)),
         )
+    }
+
+    /// The start of an outage with so many periods that the timeline may merge its first ones.
+    /// `NEVER` for any other, and if the new `liveness` ends it.
+    pub(super) fn start_to_keep(self, cluster: &Cluster, liveness: Liveness) -> LogTime {
+        if liveness == Liveness::Up || !self.entry.has(Feature::LastingOutages) {
+            return LogTime::NEVER;
+        }
+        let periods = cluster.health.timeline().outages().next_back().unwrap_or_default();
+        if periods.len() <= limits::DOWNTIMES_MAX / 2 {
+            return LogTime::NEVER;
+        }
+        self.outage_start(cluster).unwrap_or(LogTime::NEVER)
+    }
+
+    /// Whether an outage has begun outside of a maintenance, or has outlasted one. A maintenance that
+    /// starts then must not raise the availability.
+    pub(crate) fn stays_downtime(self, cluster: &Cluster) -> bool {
+        self.entry.has(Feature::LastingOutages) && cluster.health.timeline().has_unplanned_outage()
     }
 
     /// The start of a `trouble` that directly follows an outage of Muster.

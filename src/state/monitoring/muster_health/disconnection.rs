@@ -11,6 +11,7 @@ use muster_log::{Disruption, GroupMemberState, IncidentKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::fleet::health::timeline::{Liveness, Outage};
+use crate::fleet::tiers::is_production;
 use crate::level::Feature;
 use crate::monitoring::{Monitor, Monitoring};
 use crate::time::LogTime;
@@ -74,7 +75,7 @@ impl Monitor<'_> {
     }
 
     /// Whether no cluster of a disconnected region has been heard for about three minutes, although
-    /// a heartbeat was due.
+    /// a heartbeat from production was due.
     fn stays_unheard(&self, region: &str) -> bool {
         let now = self.entry.time;
         let evaluator = self.evaluator();
@@ -92,7 +93,9 @@ impl Monitor<'_> {
             let silent_before = disconnection.since() - evaluator.last_report(cluster);
             let was_long_gone = cluster.health.timeline().liveness() == Liveness::Absent
                 && silent_before > evaluator.absence_page_time(cluster);
-            cluster.has_sent_heartbeat()
+            let may_page = is_production(cluster.tier()) || !self.entry.has(Feature::DefaultTier);
+            may_page
+                && cluster.has_sent_heartbeat()
                 && !was_long_gone
                 && evaluator.silenced_by(cluster, now).is_none()
         };

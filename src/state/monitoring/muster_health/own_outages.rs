@@ -58,6 +58,16 @@ impl Outages {
         Some(outage)
     }
 
+    /// Records the longest gap since the last report as an outage, if it exceeds `gap_max`. The leader
+    /// can stall for long enough to lose heartbeats, and still keep its term.
+    pub(crate) fn excuse_stall(&mut self, gap_max: Duration, now: LogTime) {
+        let last = Outage { start: self.available_until, end: now };
+        let longest = self.longest_gap.filter(|it| it.duration() > last.duration()).unwrap_or(last);
+        if longest.duration() > gap_max {
+            self.insert("", longest);
+        }
+    }
+
     /// Records that the group has accepted a heartbeat. Returns the outage before it, if any.
     pub(crate) fn report_heartbeat(&mut self, now: LogTime) -> Option<Outage> {
         if self.available_until == now || self.available_until == LogTime::NEVER {
@@ -249,6 +259,21 @@ mod tests {
         assert_eq!(seconds(&outages), [(0, 10), (20, 22), (27, 90)]);
         assert!(outages.is_available("", LogTime::from_seconds(11), LogTime::from_seconds(19)));
         assert!(!outages.is_available("", LogTime::from_seconds(11), LogTime::from_seconds(21)));
+    }
+
+    #[test]
+    fn a_stall_without_an_election_is_an_outage() {
+        let mut outages = Outages::default();
+        let report = |outages: &mut Outages, second| {
+            outages.excuse_stall(Duration::from_secs(7), LogTime::from_seconds(second));
+            outages.report_available(1, LogTime::from_seconds(second));
+        };
+        for second in [10, 15, 27, 32] {
+            report(&mut outages, second);
+        }
+        outages.report_heartbeat(LogTime::from_seconds(43));
+        report(&mut outages, 44);
+        assert_eq!(seconds(&outages), [(0, 10), (15, 27), (32, 43)]);
     }
 
     #[test]

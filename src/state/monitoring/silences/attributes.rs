@@ -2,7 +2,6 @@
 
 use muster_log::SetClusterAttributes;
 
-use super::lookup::{Reference, find_meant};
 use crate::fleet::Cluster;
 use crate::fleet::attributes::Attributes;
 use crate::fleet::silence::{Silence, Target, Times};
@@ -61,7 +60,12 @@ impl Evaluator<'_> {
         }
         let mut running = attributes.silences.clone();
         running.retain(|it| it.is_maintenance && it.is_running(self.entry.time));
-        let ended = find_meant(&running, Reference::Cluster, caller);
+        let mut ended: Vec<&Silence> =
+            running.iter().filter(|it| it.author == caller && it.end().is_some()).collect();
+        if ended.is_empty() {
+            // A script may have started its maintenance with another token.
+            ended.extend(running.iter().max_by_key(|it| (it.may_belong_to(caller), it.start())));
+        }
         attributes.silences.retain(|it| !ended.contains(&it));
     }
 }

@@ -141,7 +141,9 @@ impl<'a> CheckedChanges<'a> {
     ) -> Result<(), Rejection> {
         check_texts(&new.name, &new.reason, NoteRule::of(state))?;
         let entry = Silence::load(new).for_clusters(Vec::new());
-        if entry.end().is_none() && !entry.is_muted_attribute() {
+        let may_be_permanent = entry.is_muted_attribute()
+            || (state.has(Feature::PermanentSilences) && !entry.is_maintenance);
+        if entry.end().is_none() && !may_be_permanent {
             return Err(invalid("end", "a silence with a name needs one"));
         }
         if !entry.is_running(state.time) {

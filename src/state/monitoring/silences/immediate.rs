@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::earlier_levels::monitoring::level8::silences::evaluate_silences_at_level_8;
 use crate::events::{Details, Event, non_empty};
@@ -24,7 +25,8 @@ use crate::{LogTime, limits};
 /// name, so that nobody shortens that of a colleague. A mute without an end shortens nothing.
 fn replaces(new: &Silence, old: &Silence, entry: AppliedEntry) -> bool {
     let is_own = old.may_belong_to(&new.author) || !entry.has(Feature::SilenceAuthors);
-    new.has_name_of(old) && (is_own || new.end().is_none())
+    let is_permanent_mute = new.is_muted_attribute() && new.end().is_none();
+    new.has_name_of(old) && (is_own || is_permanent_mute)
 }
 
 impl Attributes {
@@ -221,7 +223,8 @@ impl Monitor<'_> {
         }
         for ((name, end, reason), ids) in started {
             let event = start_event(name, &ids_text(ids), reason).by(principal);
-            self.record_event(event.with_duration(end - now));
+            let duration = if end == LogTime::MAX { Duration::ZERO } else { end - now };
+            self.record_event(event.with_duration(duration));
         }
     }
 }

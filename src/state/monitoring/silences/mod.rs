@@ -7,6 +7,5 @@ pub(super) mod attributes;
 mod change;
 pub mod commands;
 pub mod immediate;
-pub mod lookup;
 pub mod planned;
 pub(super) mod start_and_end;

@@ -32,6 +32,7 @@ impl ScriptLine<'_> {
                 term: self.number("term").unwrap_or(1),
                 clusters: self.words[1..].iter().map(|id| (*id).to_owned()).collect(),
                 members: members(&self.text("members")),
+                gap_max_ms: 0,
                 occurrences: Vec::from_iter(text("next").map(|name| NextOccurrence {
                     name,
                     previous_start_us: seconds("previous").unwrap_or(0),
@@ -437,6 +438,28 @@ fn a_region_that_fails_in_stages_pages_unless_its_clusters_were_long_gone() {
     };
     assert!(pages(4) && pages(7));
     assert!(!pages(30));
+}
+
+#[test]
+fn a_disconnected_region_pages_only_for_production() {
+    for (level, tier, pages) in
+        [(level::NEWEST, "production", true), (level::NEWEST, "test", false), (11, "test", true)]
+    {
+        let script = format!(
+            "1 evaluate members=eu/a+,us/b+,ap/c+ as=internal
+             1 add far x secret=s
+             1 attributes far tier={tier}
+             2 heartbeat far/s every=60 region=us
+             4 evaluate members=eu/a+,us/b+!,ap/c+ as=internal"
+        );
+        let state = monitored_at(level, &script, 9).state;
+        let open = state.incidents().find_open(muster_log::IncidentKind::RegionDisconnected, "us");
+        assert_eq!(
+            open.unwrap().severity() == muster_log::Severity::Critical,
+            pages,
+            "{level} {tier}"
+        );
+    }
 }
 
 #[test]

@@ -47,9 +47,7 @@ impl KnownClusters {
         let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };
 
         for cluster in Cluster::all(list.into_inner().clusters) {
-            if !cluster.is_own_registration() {
-                known.ids.push(cluster.id.clone());
-            }
+            known.ids.push(cluster.id.clone());
             let attributes = [(REGION.to_owned(), cluster.region), (TIER.to_owned(), cluster.tier)];
             for (key, value) in attributes.into_iter().chain(cluster.labels) {
                 if !value.is_empty() {

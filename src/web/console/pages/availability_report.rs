@@ -140,8 +140,6 @@ async fn fetch(context: &RequestContext) -> Result<ReportResponse, Status> {
         report.clusters.extend(page.clusters);
         report.next_page_token = page.next_page_token;
     }
-    // The console does not show Muster's own registration as a cluster.
-    report.clusters.retain(|cluster| !cluster.is_muster);
     Ok(report)
 }
 

@@ -2,11 +2,12 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    Availability, ClusterDowntime, DescribeRequest, DescribeResponse, HeartbeatRecord,
-    HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome, ProbeResult,
-    ReportRequest,
+    Availability, ClusterDowntime, ClusterReport, DescribeRequest, DescribeResponse,
+    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome,
+    ProbeResult, ReportRequest,
 };
 use muster_types::component::Component;
+use muster_views::availability::outages;
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::notification_text;
 use muster_views::fleet::{NO_PROBES, probe_outcome_name};
@@ -28,7 +29,7 @@ use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
+use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence, span};
 
 const INCIDENTS: u32 = 10;
 
@@ -124,7 +125,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         management: ManagementCard::of(context, &cluster),
         bar: AvailabilityBar::new(&history, &report),
         bar_legend: LEGEND,
-        downtimes: downtimes(&history.downtimes),
+        downtimes: downtimes(&history),
         probes: probes(&cluster.probes),
         drift: drift(context, &cluster),
         incidents: IncidentRows::new(context, &incidents),
@@ -142,7 +143,8 @@ async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> 
     Ok(context.fleet().describe(request).await?.into_inner())
 }
 
-fn downtimes(downtimes: &[ClusterDowntime]) -> Option<Section> {
+fn downtimes(history: &ClusterReport) -> Option<Section> {
+    let downtimes = outages(history);
     if downtimes.is_empty() {
         return None;
     }
@@ -166,7 +168,10 @@ fn downtimes(downtimes: &[ClusterDowntime]) -> Option<Section> {
         title: "Outages",
         columns: vec![column("Start"), column("Duration"), column("Cause")],
         rows: downtimes.iter().rev().map(row).collect(),
-        summary: format!("{} in the last 30 days", count_of(downtimes, "outage")),
+        summary: format!(
+            "{} in the last 30 days",
+            count(history.availability.map_or(0, |it| it.downtimes.into()), "unplanned outage")
+        ),
         ..Section::default()
     })
 }
@@ -249,7 +254,7 @@ fn remarks(cluster: &Cluster) -> Vec<String> {
 /// Both addresses show the same form. Work on a cluster that is up is planned, but an outage is not.
 fn silence_url(cluster: &Cluster) -> String {
     if cluster.has_outage() {
-        url("/console/cluster/mute", &[("id", &cluster.id)])
+        url("/console/cluster/silence", &[("id", &cluster.id)])
     } else {
         url("/console/maintenance/start", &[("cluster", &cluster.id)])
     }

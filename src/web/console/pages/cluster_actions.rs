@@ -54,7 +54,7 @@ fn edit_form<'a>(
     let command = muster("cluster update")
         .flag("--region", if region.is_empty() { "REGION" } else { region })
         .flag("--tier", if cluster.tier.is_empty() { "TIER" } else { &cluster.tier });
-    let tier_hint = "The loss of a cluster of the tier production is critical.";
+    let tier_hint = "An outage is critical in the tier production, and without a tier.";
     let labels =
         Field::new("labels", "Labels", &assigned.join("\n")).hint("One key=value in each line.");
     let mut form =
@@ -114,22 +114,6 @@ fn edited(context: &RequestContext, cluster: &Cluster) -> Result<SetAttributesRe
         remove_labels,
         ..SetAttributesRequest::default()
     })
-}
-
-pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
-    let id = requested(context).await?.id;
-    let command = muster("cluster update --unmute").argument(&id);
-    let form = Form::new(context, &format!("End the silence of {id}"), command, &cluster_url(&id))
-        .effect("Problems of the cluster open incidents again, including any current problem.");
-    let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });
-    change(
-        context,
-        form,
-        "End the silence",
-        of_cluster(&id, request),
-        &format!("The silence of {id} has ended."),
-    )
-    .await
 }
 
 pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {

@@ -11,7 +11,7 @@ use muster_proto::v1::{
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::cluster_csv;
 use muster_views::condition::{LIVENESSES, count_where};
-use muster_views::fleet::{STATES, liveness_name, state_name, subtract_own_registration};
+use muster_views::fleet::{STATES, liveness_name, state_name};
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
@@ -65,16 +65,14 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         page_token: context.get("after").to_owned(),
         ..request(filter.clone())
     };
-    let (mut list, error) = match context.fleet().list(request).await {
+    let (list, error) = match context.fleet().list(request).await {
         Ok(list) => (list.into_inner(), String::new()),
         Err(status) if status.code() == Code::InvalidArgument => {
             (ListResponse::default(), sentence(status.message()))
         }
         Err(status) => return Err(status),
     };
-    subtract_own_registration(list.own_registration.as_ref(), &mut list.total, &mut list.counts);
-    let mut clusters = Cluster::all(list.clusters);
-    clusters.retain(|cluster| !cluster.is_own_registration());
+    let clusters = Cluster::all(list.clusters);
 
     let mut bars = availability_bars(context, &clusters).await?;
     let row = |cluster: Cluster| {

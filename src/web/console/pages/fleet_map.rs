@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use muster_proto::v1::{ClusterUrgency, Liveness, LivenessCount};
-use muster_state::fleet::tiers::PRODUCTION;
+use muster_state::fleet::tiers::is_production;
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::LIVENESSES;
 
@@ -106,7 +106,10 @@ fn counts_by_region(counts: &[LivenessCount]) -> Vec<(&str, [u64; LIVENESSES.len
     }
 
     let critical = counts.iter().filter(|part| {
-        part.tier == PRODUCTION && part.liveness() != Liveness::Up && !part.silenced && !part.is_new
+        is_production(&part.tier)
+            && part.liveness() != Liveness::Up
+            && !part.silenced
+            && !part.is_new
     });
     let critical: Vec<&str> = critical.map(|part| part.region.as_str()).collect();
 

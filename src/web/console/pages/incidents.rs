@@ -241,7 +241,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         is_silenced: cluster.is_some_and(|it| !it.silences.is_empty())
             && incident.topic != Topic::Outage,
         silence_url: can_silence
-            .then(|| url("/console/cluster/mute", &[("id", &incident.subject)])),
+            .then(|| url("/console/cluster/silence", &[("id", &incident.subject)])),
         subject: Link { text, url: incident.page.clone() },
         facts: facts(&incident),
         timeline,

@@ -8,7 +8,6 @@ use muster_proto::v1::{
 use muster_state::rpcs;
 use muster_views::cluster::Cluster;
 use muster_views::fleet::silenced_clusters;
-use muster_views::fleet::subtract_own_registration;
 use muster_views::incident::{IncidentList, Topic};
 use muster_views::license::License;
 use muster_views::silences::shown_name;
@@ -52,13 +51,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     if !context.may(rpcs::FLEET_SUMMARY) && context.may(rpcs::MANAGEMENT_GET_OWN_ACCESS) {
         return Ok(redirect(super::own_clusters::PATH));
     }
-    let mut summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     let silenced = silenced_clusters(&summary);
-    subtract_own_registration(
-        summary.own_registration.as_ref(),
-        &mut summary.total,
-        &mut summary.counts,
-    );
 
     let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
     let one_of_each = IncidentList::from(context.incident().list(one_of_each).await?.into_inner());
@@ -140,7 +134,5 @@ async fn all_clusters(
         critical_first: true,
         ..ListRequest::default()
     };
-    let mut clusters = Cluster::all(context.fleet().list(request).await?.into_inner().clusters);
-    clusters.retain(|cluster| !cluster.is_own_registration());
-    Ok(clusters)
+    Ok(Cluster::all(context.fleet().list(request).await?.into_inner().clusters))
 }

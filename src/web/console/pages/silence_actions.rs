@@ -3,7 +3,7 @@
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest};
-use muster_views::silences::shown_name;
+use muster_views::silences::{by_author, shown_name};
 
 use super::silence_form::{DURATIONS, entered_duration, notice};
 use super::silences::{PATH, find};
@@ -23,18 +23,21 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
     let what =
         if stored.schedule.is_empty() { "The silence" } else { "Only this occurrence changes. It" };
 
-    let command = muster("silence update --for +1h").argument(name);
+    let command =
+        muster("silence update --for +1h").flag("--author", &stored.author).argument(name);
     let action = async {
         let request = SetSilenceRequest {
             name: name.to_owned(),
             update: true,
+            author: stored.author.clone(),
             if_version: context.get("version").to_owned(),
             length: Some(Length::Extension(entered_duration(context)?)),
             ..SetSilenceRequest::default()
         };
         Ok(notice(context, &context.fleet().set_silence(request).await?.into_inner()))
     };
-    let form = Form::new(context, &format!("Extend the silence {name}"), command, PATH)
+    let title = format!("Extend the silence {name}{}", by_author(&stored.author));
+    let form = Form::new(context, &title, command, PATH)
         .effect(format!("{what} currently ends at {}.", Time::exact(stored.end).text()))
         .field(Field::hidden("version", &stored.version))
         .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
@@ -42,10 +45,11 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
 }
 
 pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
-    let name =
-        if context.get("name").is_empty() { context.get("cluster") } else { context.get("name") };
+    let name = context.get("name");
+    let author = context.get("author");
     let request = EndSilenceRequest {
         name: name.to_owned(),
+        author: author.to_owned(),
         delete_schedule: !context.get("delete").is_empty(),
         if_version: context.get("entry").to_owned(),
         ..EndSilenceRequest::default()
@@ -56,7 +60,8 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
         ("silence end", "A recurring silence starts again at its next scheduled time.")
     };
 
-    Form::new(context, &format!("End the silence {name}"), muster(words).argument(name), PATH)
+    let title = format!("End the silence {name}{}", by_author(author));
+    Form::new(context, &title, muster(words).flag("--author", author).argument(name), PATH)
         .effect(END_EFFECT)
         .effect(schedule)
         .planned(Ok(Step::EndSilence(request.clone())))

@@ -64,12 +64,16 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
             command.flag("--selector", if selector.is_empty() { "SELECTOR" } else { selector });
         let shown = MaintenanceWindow { selector: selector.to_owned(), ..<_>::default() };
         Form::new(context, "Create a silence", command, PATH)
-            .field(name_field.hint("Such as upgrade-eu. A silence with the same name is replaced."))
+            .field(
+                name_field
+                    .hint("Such as upgrade-eu. Your own silence with the same name is replaced."),
+            )
             .fields(cluster_fields(context, &shown).await)
     } else {
         let title = format!("Silence {cluster}");
-        Form::new(context, &title, command.argument(cluster), &cluster_url(cluster))
-            .field(name_field.hint("Such as upgrade. A silence with the same name is replaced."))
+        Form::new(context, &title, command.argument(cluster), &cluster_url(cluster)).field(
+            name_field.hint("Such as upgrade. Your own silence with the same name is replaced."),
+        )
     };
 
     form.effect(START_EFFECT)
@@ -92,7 +96,7 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let name = context.get("name");
     let stored = find(context).await?;
 
-    let command = muster("silence update --for 1h").argument(name);
+    let command = muster("silence update --for 1h").flag("--author", &stored.author).argument(name);
     let form = Form::new(context, &format!("Edit the silence {name}"), command, PATH)
         .field(Field::hidden("version", &stored.version))
         .fields(cluster_fields(context, &stored).await);
@@ -143,7 +147,7 @@ pub(super) fn purpose_fields(shown: &MaintenanceWindow) -> [Field; 2] {
     [
         Field::new("maintenance", "Downtime", if is_maintenance(shown) { "yes" } else { "no" })
             .options(&options)
-            .hint("The users of a cluster see a maintenance on their page."),
+            .hint("An outage that has already begun stays downtime. The users of a cluster see a maintenance on their page."),
         Field::new("reason", "Reason", &shown.reason).hint("For other operators; optional."),
     ]
 }
@@ -165,6 +169,7 @@ pub(super) fn entered_settings(context: &RequestContext) -> Result<SetSilenceReq
     }
     Ok(SetSilenceRequest {
         name: context.get("name").trim().to_owned(),
+        author: context.get("author").to_owned(),
         if_version: context.get("version").to_owned(),
         selector: ids.is_empty().then_some(labels),
         clusters: ids,

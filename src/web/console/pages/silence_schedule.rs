@@ -96,7 +96,7 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
         .flag("--schedule", "0 2 * * SAT")
         .argument("NAME");
     let name = Field::new("name", "Name", "")
-        .hint("Such as patch-day. A silence with the same name is replaced.");
+        .hint("Such as patch-day. Your own silence with the same name is replaced.");
 
     let form = Form::new(context, "Create a recurring silence", command, PATH)
         .effect("During each occurrence, receivers are not notified of problems of these clusters.")

@@ -72,14 +72,19 @@ pub(super) async fn list(
     Ok(context.fleet().list_silences(request).await?.into_inner().silences)
 }
 
-/// The silence that the address names. Several can have one name, so links also have its version as `entry`.
+/// The silence that the address names. Links have its `author`, and its version as `entry`, because
+/// several can have one name. Without an author, it is the visitor's own.
 pub(super) async fn find(context: &RequestContext) -> Result<MaintenanceWindow, Status> {
-    let name = context.get("name");
-    let mut silences = list(context, name).await?;
-    silences
-        .retain(|it| !name.is_empty() || it.clusters.iter().any(|id| id == context.get("cluster")));
-    let found = silences.into_iter().min_by_key(|it| it.version != context.get("entry"));
-    found.ok_or_else(|| Status::not_found("this silence does not exist"))
+    let request = ListSilencesRequest { name: context.get("name").to_owned() };
+    let listed = context.fleet().list_silences(request).await?.into_inner();
+    let is_meant = |silence: &MaintenanceWindow| match context.get("author") {
+        "" => silence.author.is_empty() || silence.author == listed.caller,
+        author => silence.author == author,
+    };
+    let meant =
+        listed.silences.iter().filter(|it| shown_name(it) == context.get("name") && is_meant(it));
+    let found = meant.min_by_key(|it| it.version != context.get("entry"));
+    found.cloned().ok_or_else(|| Status::not_found("this silence does not exist"))
 }
 
 fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
@@ -91,7 +96,12 @@ fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
         text,
         url: url(
             path,
-            &[("name", shown_name(silence)), ("entry", &silence.version), ("delete", delete)],
+            &[
+                ("name", shown_name(silence)),
+                ("author", &silence.author),
+                ("entry", &silence.version),
+                ("delete", delete),
+            ],
         ),
     };
 

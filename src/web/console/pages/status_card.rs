@@ -3,7 +3,7 @@
 use askama::Template;
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{GroupHealth, HealthLevel, Liveness, LivenessCount, SummaryResponse};
-use muster_state::fleet::tiers::PRODUCTION;
+use muster_state::fleet::tiers::is_production;
 use muster_state::rpcs;
 use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::liveness_name;
@@ -105,7 +105,7 @@ impl StatusCard {
                     .map(|it| format!("{} {}", number(all(it)), liveness_name(it)))
                     .collect();
                 let is_critical =
-                    counts.iter().any(|it| is_watched(it, liveness) && it.tier == PRODUCTION);
+                    counts.iter().any(|it| is_watched(it, liveness) && is_production(&it.tier));
                 (
                     if is_critical { Tone::Bad } else { Badge::of_liveness(liveness).tone },
                     parts.join(" and "),
@@ -126,7 +126,7 @@ impl StatusCard {
             others => sentence(&others.join(", ")),
         };
         let in_production =
-            count_where(counts, |it| it.liveness() != Liveness::Up && it.tier == PRODUCTION);
+            count_where(counts, |it| it.liveness() != Liveness::Up && is_production(&it.tier));
         if has_trouble && in_production > 0 {
             detail =
                 format!("That includes {}. {detail}", count(in_production, "production cluster"));

@@ -118,7 +118,7 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
     let group = Group::start().await;
     let hook = WebhookServer::start_with(Box::new(|request| {
         Some(Response::new(
-            if request.text.contains("muster.ClusterMissing") { 400 } else { 200 },
+            if request.json()["data"]["severity"] == "warning" { 400 } else { 200 },
             "",
         ))
     }));
@@ -127,7 +127,7 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
     wait::until("the refusal", || hook.requests(Some(400)).pop());
     group.ok("cluster label payroll team=web");
     let lost = wait::until("the loss", || hook.requests(Some(200)).pop()).json();
-    assert_eq!(lost["type"], "muster.ClusterLost");
+    assert_eq!(lost["data"]["severity"], "critical");
     wait::until("the skipped event", || {
         let listed = group.listed("hook");
         let failed = &listed["failed"][0];
@@ -139,7 +139,7 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
     wait::until("the incident", || {
         group.ok("incident list").contains("misses notifications").then_some(())
     });
-    group.ok("cluster update payroll --mute");
+    group.ok("silence create payroll --permanent");
     let end = wait::until("the end", || hook.requests(Some(200)).into_iter().nth(1)).json();
     assert_eq!(end["data"]["incident"]["labels"]["team"], "web");
 }
@@ -154,7 +154,7 @@ async fn a_skipped_end_is_sent_after_the_repair() {
     ));
     mail.wait_once("gone@", "payroll");
     mail.is_repaired.store(false, Ordering::SeqCst);
-    group.ok("cluster update payroll --mute");
+    group.ok("silence create payroll --permanent");
     wait::until("the refusal", || {
         group.listed("office")["failed"].to_string().contains("550").then_some(())
     });

@@ -163,7 +163,7 @@ async fn the_users_of_a_deleted_connector_have_no_roles_through_groups() {
     provider.update(|state| state.claims["groups"] = serde_json::json!(["staff"]));
     site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
     site.admin.ok(&["auth", "set", "enterprise", "debugger", "group:staff"]);
-    let review = || site.admin.ok(&["access", "list"]);
+    let review = || site.admin.ok(&["access", "list", "-o", "csv"]);
     assert!(review().contains("user:ann@example.com"), "{}", review());
 
     site.admin.ok(&["connector", "delete", "company", "--yes"]);

@@ -57,7 +57,8 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
         set_user(&provider, "ann", email, true);
         site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
     }
-    site.admin.ok(&["auth", "set", "enterprise", "debugger", "user:maiden@example.com"]);
+    site.admin.ok(&["auth", "set", "enterprise", "onCall", "user:maiden@example.com", "--force"]);
+    site.admin.ok(&["auth", "set", "enterprise", "debugger", "user:ann@example.com"]);
     let ann = json("user describe ANN");
     assert_eq!(ann["accounts"][0]["earlier_addresses"], json!(["maiden@example.com"]));
     assert_eq!(ann["access"][0]["principal"], "user:ann@example.com");

@@ -182,7 +182,10 @@ async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     agent.client().enterprise_heartbeat().await.unwrap();
     let [list, describe, status] = outputs();
     for text in [list, describe] {
-        assert!(text.contains("MISSING") && text.contains("its secret was replaced"), "{text}");
+        assert!(
+            text.contains("down: registration") && text.contains("its secret was replaced"),
+            "{text}"
+        );
     }
     assert!(status.contains("pach-7 is down: registration"), "{status}");
 

@@ -4,10 +4,9 @@
 # replica serves the runbooks below it, without a login.
 #
 # Muster decides when a problem is an incident, and how severe it is. The rules that follow its incidents therefore have
-# no `for`. One outage can fire several rules, which alertmanager.yml groups into one page.
+# no `for`, and no `keep_firing_for`.
 #
-# The label `replaceable` marks the rules whose problems Muster also reports itself. alertmanager.yml has an optional
-# route for them. Like incidents, they end with the recovery, so they have no `keep_firing_for`.
+# These rules are about Muster. Muster itself alerts on clusters, or else optional/incidents.rules.yml does.
 groups:
   # The group of replicas.
   - name: muster-group
@@ -36,7 +35,7 @@ groups:
       - alert: MusterLinkBroken
         expr: max by (job) (max_over_time(muster_replica_problem{problem="broken_link"}[1m])) == 1
         for: 3m
-        labels: {severity: warning, replaceable: link}
+        labels: {severity: warning}
         annotations:
           summary: Two replicas cannot reach each other
           description: >-
@@ -49,7 +48,7 @@ groups:
           (muster_raft_members{role="voter"})) > 2
           unless on (job) (muster:incidents{alert="MusterRegionDisconnected"} > 0 or ALERTS{alertname="MusterLinkBroken"})
         for: 5m
-        labels: {severity: warning, replaceable: quorum}
+        labels: {severity: warning}
         annotations:
           summary: The next failure stops Muster
           description: >-
@@ -60,7 +59,7 @@ groups:
           up == 0 and on (job) max by (job) (muster_raft_has_leader) == 1
           unless on (job) (ALERTS{alertname="MusterQuorumAtRisk"} or muster:incidents{alert="MusterRegionDisconnected"} > 0)
         for: 5m
-        labels: {severity: warning, replaceable: replica}
+        labels: {severity: warning}
         annotations:
           summary: A replica does not respond
           description: >-
@@ -71,7 +70,6 @@ groups:
           max by (job, severity) (muster:incidents{alert="MusterReplicaUnreachable"}) > 0
           unless on (job) ALERTS{alertname=~"MusterQuorumAtRisk|MusterReplicaDown|MusterNoLeader",alertstate="firing"}
         for: 6m
-        labels: {replaceable: unreachable}
         annotations:
           summary: The leader cannot reach a replica
           description: >-
@@ -79,7 +77,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaunreachable
       - alert: MusterRegionDisconnected
         expr: max by (job, severity) (muster:incidents{alert="MusterRegionDisconnected"}) > 0
-        labels: {replaceable: disconnected}
         annotations:
           summary: The leader cannot reach a region
           description: >-
@@ -87,7 +84,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisconnected
       - alert: MusterConnectorFailing
         expr: max by (job, severity) (muster:incidents{alert="MusterConnectorFailing"}) > 0
-        labels: {replaceable: connector}
         annotations:
           summary: Nobody can sign in through a connector
           description: >-
@@ -125,7 +121,6 @@ groups:
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterReplicaProblem",severity="critical"}) > 0
           unless on (job) ALERTS{alertname="MusterReplicaProblem",alertstate="firing",severity="critical",problem!=""}
-        labels: {replaceable: problem}
         annotations:
           summary: A replica reports a critical problem
           description: >-
@@ -246,146 +241,9 @@ groups:
             same time before.
           runbook_url: https://git.example/muster/docs/runbooks.md#musternoheartbeats
 
-  # Registered clusters, except those that are muted or in maintenance.
+  # The registrations of clusters.
   - name: muster-clusters
     rules:
-      - alert: MusterClustersDown
-        expr: sum by (job, region, tier, component, severity) (muster:clusters_down) > 0
-        labels: {replaceable: down}
-        annotations:
-          summary: Clusters are down
-          description: >-
-            The agents of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have reported a
-            failure of the component "{{ $labels.component }}".
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersdown
-      - alert: MusterClustersLost
-        expr: muster:clusters_alerted{state="lost",tier="production"} > 0
-        labels: {severity: critical, replaceable: lost}
-        annotations:
-          summary: Production clusters are lost
-          description: >-
-            {{ $value }} production clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more
-            heartbeats.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
-      - alert: MusterClustersLost
-        expr: muster:clusters_alerted{state="lost",tier!="production"} > 0
-        labels: {severity: warning, replaceable: lost}
-        annotations:
-          summary: Clusters are lost
-          description: >-
-            {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more heartbeats.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
-      - alert: MusterClustersMissing
-        expr: sum by (job, region, tier) (muster:clusters_alerted{state=~"missing|lost"}) > 0
-        labels: {severity: warning, replaceable: missing}
-        annotations:
-          summary: Clusters send no heartbeats
-          description: >-
-            {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed two or more heartbeats.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
-      - alert: MusterClustersMissing
-        expr: >-
-          muster:clusters_absent{severity="critical"} > 0
-          unless on (job, region, tier) muster:clusters_alerted{state=~"lost|pending"} > 0
-        labels: {replaceable: missing_critical}
-        annotations:
-          summary: Production clusters keep missing heartbeats
-          description: >-
-            {{ $value }} production clusters{{ with $labels.region }} in {{ . }}{{ end }} were down or silent for 10 of 15
-            minutes, and may be down.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
-      - alert: MusterClustersPending
-        expr: muster:clusters_alerted{state="pending",tier="production"} > 0
-        labels: {severity: critical, replaceable: pending}
-        annotations:
-          summary: Production clusters never sent a heartbeat
-          description: >-
-            The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
-      - alert: MusterClustersPending
-        expr: muster:clusters_alerted{state="pending",tier!="production"} > 0
-        labels: {severity: warning, replaceable: pending}
-        annotations:
-          summary: Registered clusters never sent a heartbeat
-          description: >-
-            The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
-      - alert: MusterRegionDisrupted
-        expr: muster:region_disrupted == 1 unless on (job, region) muster:disruptions{scope="region",severity="warning"}
-        labels: {severity: critical, replaceable: region}
-        annotations:
-          summary: Most clusters of a region have problems
-          description: >-
-            More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} are down or
-            silent. Look for a cause that they have in common.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
-      - alert: MusterRegionDisrupted
-        expr: max by (job, region) (muster:disruptions{scope="region",severity="warning"})
-        labels: {severity: warning, replaceable: region}
-        annotations:
-          summary: Most non-production clusters of a region have problems
-          description: >-
-            More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} are down or
-            silent. Look for a cause that they have in common.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
-      - alert: MusterFleetDisrupted
-        expr: muster:fleet_disrupted == 1 unless on (job) muster:disruptions{scope="fleet",severity="warning"}
-        labels: {severity: critical, replaceable: fleet}
-        annotations:
-          summary: Most clusters have problems
-          description: >-
-            More than half of all clusters of {{ $labels.job }} are down or silent. Look for a cause that they have in common.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
-      - alert: MusterFleetDisrupted
-        expr: max by (job) (muster:disruptions{scope="fleet",severity="warning"})
-        labels: {severity: warning, replaceable: fleet}
-        annotations:
-          summary: Most non-production clusters have problems
-          description: >-
-            More than half of all clusters of {{ $labels.job }} are down or silent. Look for a cause that they have in common.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
-      - alert: MusterClustersFlapping
-        expr: muster:clusters_overlay{overlay="flapping"} > 0
-        for: 30m
-        labels: {severity: info}
-        annotations:
-          summary: Clusters miss heartbeats again and again
-          description: >-
-            {{ $value }} clusters change their state often.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersflapping
-      - alert: MusterClusterUnobserved
-        expr: max by (job, severity) (muster:incidents{alert="MusterClusterUnobserved"}) > 0
-        labels: {replaceable: unobserved}
-        annotations:
-          summary: Muster cannot tell whether clusters work
-          description: >-
-            {{ $value }} clusters have sent no heartbeat for a long time, in which they may not have reached Muster.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunobserved
-      - alert: MusterClusterRestarting
-        expr: max by (job, severity) (muster:incidents{alert="MusterClusterRestarting"}) > 0
-        labels: {replaceable: restarting}
-        annotations:
-          summary: Clusters restart again and again
-          description: >-
-            {{ $value }} clusters send heartbeats as if pachd were in a crash loop.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterrestarting
-      - alert: MusterClusterProbeWarning
-        expr: max by (job, severity) (muster:incidents{alert="MusterClusterProbeWarning"}) > 0
-        labels: {replaceable: probe}
-        annotations:
-          summary: A probe of clusters has a warning
-          description: >-
-            The agents of {{ $value }} clusters report a warning, such as a certificate that expires soon. The clusters still work.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterprobewarning
-      - alert: MusterSecretRejections
-        expr: sum by (job) (increase(muster_heartbeats_total{result="bad_secret"}[1h])) > 0
-        for: 1m
-        labels: {severity: warning, replaceable: secret}
-        annotations:
-          summary: Heartbeats with an unknown ID or a wrong secret were rejected
-          description: >-
-            Within an hour, {{ printf "%.0f" $value }} heartbeats had an unknown cluster ID or a wrong secret.
-          runbook_url: https://git.example/muster/docs/runbooks.md#mustersecretrejections
       - alert: MusterIdConflict
         expr: sum by (job, kind) (increase(muster_id_conflicts_total[1h])) > 0
         labels: {severity: warning}
@@ -393,18 +251,9 @@ groups:
           summary: Two clusters use the same ID
           description: A {{ $labels.kind }} was to be registered with the ID of another one, and may have replaced it.
           runbook_url: https://git.example/muster/docs/runbooks.md#musteridconflict
-      - alert: MusterClusterUnprotected
-        expr: >-
-          max by (job, severity) (muster:incidents{alert="MusterClusterUnprotected"}) > 0
-        labels: {replaceable: "unprotected_{{ $labels.severity }}"}
-        annotations:
-          summary: Managed clusters are unprotected
-          description: "{{ $value }} managed clusters may not enforce all locks and policies."
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunprotected
       - alert: MusterRestoreQuarantine
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterRestoreQuarantine",severity="critical"}) > 0
-        labels: {replaceable: quarantine_critical}
         annotations:
           summary: A restore is not confirmed
           description: >-
@@ -413,7 +262,7 @@ groups:
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h
-        labels: {severity: warning, replaceable: quarantine}
+        labels: {severity: warning}
         annotations:
           summary: A restore is not confirmed
           description: >-
@@ -426,7 +275,7 @@ groups:
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 30 * 86400) >= 14 * 86400
         for: 1h
-        labels: {severity: info, replaceable: license_info}
+        labels: {severity: info}
         annotations:
           summary: The license expires within 30 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
@@ -434,21 +283,21 @@ groups:
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 14 * 86400) >= 3 * 86400
         for: 1h
-        labels: {severity: warning, replaceable: license_warning}
+        labels: {severity: warning}
         annotations:
           summary: The license expires within 14 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 3 * 86400) >= 0
-        labels: {severity: critical, replaceable: license_critical}
+        labels: {severity: critical}
         annotations:
           summary: The license expires within 3 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpired
         expr: max by (job, state) (muster_license_state{state=~"grace|expired"}) == 1
-        labels: {severity: critical, replaceable: "license_{{ $labels.state }}"}
+        labels: {severity: critical}
         annotations:
           summary: The license has expired
           description: >-
@@ -457,7 +306,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpired
       - alert: MusterUnregistered
         expr: max by (job, severity) (muster:incidents{alert="MusterUnregistered"}) > 0
-        labels: {replaceable: unregistered}
         annotations:
           summary: Muster refuses all users except administrators
           description: >-
@@ -465,7 +313,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterunregistered
       - alert: MusterQuotaNear
         expr: max by (job, severity) (muster:incidents{alert="MusterQuotaNear"}) > 0
-        labels: {replaceable: quota}
         annotations:
           summary: The limit of clusters is almost reached
           description: >-
@@ -476,7 +323,7 @@ groups:
           (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
           unless muster_tls_certificate_expiry_timestamp_seconds - time() > muster_tls_certificate_lifetime_seconds / 4
         for: 1h
-        labels: {severity: warning, replaceable: certificate_warning}
+        labels: {severity: warning}
         annotations:
           summary: A certificate expires within 14 days
           description: >-
@@ -487,7 +334,7 @@ groups:
         expr: |
           (muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400) > 0
           unless muster_tls_certificate_expiry_timestamp_seconds - time() > muster_tls_certificate_lifetime_seconds / 10
-        labels: {severity: critical, replaceable: certificate_critical}
+        labels: {severity: critical}
         annotations:
           summary: A certificate expires within 3 days
           description: >-
@@ -496,7 +343,7 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateExpired
         expr: time() - muster_tls_certificate_expiry_timestamp_seconds >= 0
-        labels: {severity: critical, replaceable: certificate_expired}
+        labels: {severity: critical}
         annotations:
           summary: A certificate has expired
           description: >-
@@ -508,7 +355,6 @@ groups:
           max by (job, severity) (muster:incidents{alert="MusterCertificateExpiring"}) > 0
           unless on (job, severity) ALERTS{alertname="MusterCertificateExpiring",listener!=""}
           unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
-        labels: {replaceable: "certificate_{{ $labels.severity }}"}
         annotations:
           summary: A certificate or a CA expires soon
           description: >-
@@ -518,7 +364,6 @@ groups:
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterCertificateExpired"}) > 0
           unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
-        labels: {replaceable: certificate_expired}
         annotations:
           summary: A certificate or a CA has expired
           description: >-
@@ -557,7 +402,7 @@ groups:
           (sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8
           unless on (job) max by (job) (muster_backup_due_timestamp_seconds) > time()) or
           sum by (job, operation) (increase(muster_backup_failures_total{operation="retention"}[1h])) > 0
-        labels: {severity: warning, replaceable: "{{ $labels.operation }}"}
+        labels: {severity: warning}
         annotations:
           summary: Backups cannot be written or deleted
           description: The {{ $labels.operation }} of {{ $labels.job }} fails. The log of the leader has the reason.
@@ -578,7 +423,6 @@ groups:
       - alert: MusterAuditLag
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterAuditLag",severity="critical"}) > 0
-        labels: {replaceable: audit_critical}
         annotations:
           summary: The audit file cannot be written
           description: >-
@@ -589,7 +433,7 @@ groups:
           muster_audit_lag_seconds > 300
           or (muster_audit_lag_seconds and on (job, instance) muster_replica_problem{problem="audit_file_failing"} == 1)
         for: 5m
-        labels: {severity: warning, replaceable: audit}
+        labels: {severity: warning}
         annotations:
           summary: The audit file cannot be written
           description: The audit file of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.
@@ -601,7 +445,6 @@ groups:
       - alert: MusterNotificationsFailing
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterNotificationsFailing",severity="critical"}) > 0
-        labels: {replaceable: receiver}
         annotations:
           summary: Critical notifications cannot be delivered
           description: >-
@@ -610,22 +453,10 @@ groups:
       - alert: MusterNotificationsFailing
         expr: muster:notification_queue > 0
         for: 10m
-        labels: {severity: warning, replaceable: receiver}
+        labels: {severity: warning}
         annotations:
           summary: Notifications cannot be delivered
           description: >-
             {{ $value }} notifications of {{ $labels.job }} wait. A receiver rejects them, does not respond, or is
             disabled.
           runbook_url: https://git.example/muster/docs/runbooks.md#musternotificationsfailing
-      # For information: alertmanager.yml sends it to nobody, and no other alert depends on it.
-      - alert: MusterAlertReplaced
-        expr: >-
-          count by (replaceable, job, instance, listener, region, tier)
-          (ALERTS{alertname!="MusterAlertReplaced",alertstate="firing",replaceable!=""})
-          and on (job) increase(muster_notifications_total{receiver_kind="alertmanager",result="ok"}[4h]) > 0
-        for: 6m
-        labels: {severity: info}
-        annotations:
-          summary: Prometheus and Muster may report the same problem
-          description: Muster sends the incidents of {{ $labels.job }} to Alertmanager itself.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musteralertreplaced

@@ -18,29 +18,6 @@ groups:
         expr: >-
           max by (job) (max_over_time(muster_raft_is_leader[4h])) == 1
           unless on (job) muster:leader
-      - record: muster:clusters_alerted
-        expr: >-
-          max by (job, state, region, tier)
-          (muster_clusters_alerted and on (job, instance) muster:leader)
-          or (muster:clusters_alerted and on (job) muster:leaderless)
-      - record: muster:clusters_down
-        expr: >-
-          max by (job, state, region, tier, component, severity)
-          (muster_clusters_down and on (job, instance) muster:leader)
-          or (muster:clusters_down and on (job) muster:leaderless)
-      - record: muster:clusters_absent
-        expr: >-
-          max by (job, region, tier, severity) (muster_clusters_absent and on (job, instance) muster:leader)
-          or (muster:clusters_absent and on (job) muster:leaderless)
-      - record: muster:disruptions
-        expr: >-
-          max by (job, scope, region, severity) (muster_disruptions and on (job, instance) muster:leader)
-          or (muster:disruptions and on (job) muster:leaderless)
-      # For your own queries: the clusters with an incident whose agent does not report a failure.
-      - record: muster:clusters_silent
-        expr: >-
-          muster:clusters_alerted - on (job, state, region, tier) sum by (job, state, region, tier) (muster:clusters_down)
-          or muster:clusters_alerted
       - record: muster:cluster_conditions
         expr: >-
           max by (job, condition, component, region)
@@ -53,11 +30,9 @@ groups:
       - record: muster:clusters_overlay
         expr: >-
           max by (job, overlay) (muster_clusters_overlay and on (job, instance) muster:leader)
-          or (muster:clusters_overlay and on (job) muster:leaderless)
       - record: muster:region_disrupted
         expr: >-
           max by (job, region) (muster_region_disrupted and on (job, instance) muster:leader)
-          or (muster:region_disrupted and on (job) muster:leaderless)
       - record: muster:fleet_disrupted
         expr: >-
           max by (job) (muster_fleet_disrupted and on (job, instance) muster:leader)

@@ -10,7 +10,7 @@ use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_monitoring::silences::{Change, Sender, SilencePlan};
 use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult};
-use muster_replica::status::{id_without_spaces, partly_done};
+use muster_replica::status::{id_without_spaces, partly_done, required};
 use muster_replica::{Call, CallError};
 use muster_state::fleet::silence::Silence;
 use muster_state::selector::Selector;
@@ -97,24 +97,21 @@ pub(crate) fn set(
     if let Some(Length::End(end)) = &request.length {
         check_time("end", Some(end))?;
     }
-    let named = named(run, &request.name);
+    let edit = to_edit(request)?;
+    let named = named(run, &edit.name);
     // A planned silence can still be changed after one of its clusters was deleted.
     let listed = named.iter().find(|it| !it.is_immediate()).map(Silence::ids).unwrap_or_default();
     let ids = request.clusters.iter().chain(&request.add_clusters);
     check_registered(run, ids.filter(|id| !listed.contains(id)))?;
 
     let sender = Sender { name: &run.author()?, now: run.now };
-    let plan = to_edit(request)?.plan(&named, sender).map_err(CallError::Rejected)?;
+    let plan = edit.plan(&named, sender).map_err(CallError::Rejected)?;
     let writes = rehearse_changes(run, &plan.changes)?;
 
     let is_kept =
         |it: &Silence| !it.is_immediate() || (!request.update && !it.may_belong_to(sender.name));
     let starts_beside = plan.stored().any(Silence::is_immediate);
-    if let Some(renamed) = plan.stored().find(|it| it.shown_name() != request.name) {
-        let name = &renamed.name;
-        run.warnings
-            .push(format!("a colleague's silence has that name, so yours is named {name:?}"));
-    } else if starts_beside && named.iter().any(is_kept) {
+    if starts_beside && named.iter().any(is_kept) {
         let text = "another silence has the same name, and stays unchanged";
         run.warnings.push(text.to_owned());
     }
@@ -129,11 +126,12 @@ pub(crate) fn end(
     run: &mut DryRun<'_>,
     request: &EndSilenceRequest,
 ) -> Result<Rehearsed<SilenceResult>, Status> {
-    match check_registered(run, request.clusters.iter()) {
-        Ok(()) => {}
-        Err(status) if request.name.is_empty() => return Err(status),
-        // The silence of a deleted cluster is over, and that of the others must still end.
-        Err(status) => run.warnings.push(status.message().to_owned()),
+    if request.name.is_empty() {
+        return Err(required("EndSilenceRequest", "name"));
+    }
+    // The silence of a deleted cluster is over, and that of the others must still end.
+    if let Err(status) = check_registered(run, request.clusters.iter()) {
+        run.warnings.push(status.message().to_owned());
     }
 
     let fleet = run.after.fleet();

@@ -26,7 +26,7 @@ pub(super) fn stored_planned<'a>(state: &'a State, name: &str) -> Option<&'a Sil
     state.monitoring().planned_silences().get(name).map(|parsed| &parsed.silence)
 }
 
-/// Stores a planned silence, which also replaces the immediate silence with its name.
+/// Stores a planned silence, which also replaces the caller's immediate silence with its name.
 pub(crate) fn start(
     run: &mut DryRun<'_>,
     request: &StartMaintenanceRequest,
@@ -117,7 +117,7 @@ fn requested_window(
     Ok(silence)
 }
 
-/// Ends the planned silence and the immediate silence with this name.
+/// Ends the planned silence and the caller's immediate silence with this name.
 pub(crate) fn end(
     run: &mut DryRun<'_>,
     request: &EndMaintenanceRequest,
@@ -139,7 +139,8 @@ pub(crate) fn end(
 
 fn end_immediate(run: &mut DryRun<'_>, name: &str) -> Result<Vec<Write>, Status> {
     let mut entries = named(run, name);
-    entries.retain(|it| it.is_immediate() && it.name == name);
+    let author = run.author()?;
+    entries.retain(|it| it.is_immediate() && it.name == name && it.may_belong_to(&author));
     let removals = entries.into_iter().map(|old| silences::Change { old: Some(old), new: None });
     rehearse_changes(run, &removals.collect::<Vec<_>>())
 }

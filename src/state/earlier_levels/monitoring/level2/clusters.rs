@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use muster_log::{FleetEventKind, Severity};
 
+use crate::earlier_levels::monitoring::level11::loss_severity_at_level_11;
 use crate::events::{Event, Outage, OutageStage, Suppression, non_empty};
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
-use crate::fleet::tiers::loss_severity;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::{Evaluator, Monitor};
@@ -143,7 +143,7 @@ impl Monitor<'_> {
 
 fn severity(status: Status, tier: &str) -> Severity {
     match status {
-        Status::Lost => loss_severity(tier),
+        Status::Lost => loss_severity_at_level_11(tier),
         Status::Missing => Severity::Warning,
         Status::Pending | Status::Healthy | Status::Recovering | Status::Late => Severity::None,
     }

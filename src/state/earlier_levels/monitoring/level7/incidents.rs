@@ -2,11 +2,11 @@
 
 use muster_log::{FleetEventKind, IncidentKind, Severity};
 
+use crate::earlier_levels::monitoring::level11::loss_severity_at_level_11;
 use crate::events::Event;
 use crate::fleet::Cluster;
 use crate::fleet::health::alarm::{Alarm, Stage, Trouble};
 use crate::fleet::health::status::Status;
-use crate::fleet::tiers::loss_severity;
 use crate::level::Feature;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::{Evaluator, Monitor};
@@ -27,7 +27,7 @@ impl Evaluator<'_> {
         cluster: &Cluster,
     ) -> Option<(FleetEventKind, Severity)> {
         let health = &cluster.health;
-        let loss = loss_severity(cluster.tier());
+        let loss = loss_severity_at_level_11(cluster.tier());
         if health.status == Status::Lost {
             return Some((FleetEventKind::ClusterLost, loss));
         }
