@@ -4,7 +4,9 @@
 //! dead peer from a broken link. If `b` hears nothing from `c`, it takes the row of `a`, which still
 //! hears `c`, to show that the fault lies between `b` and `c`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_hooks::mutant;
 
 pub use crate::core::Contact;
 use crate::types::ReplicaId;
@@ -27,7 +29,7 @@ pub enum Link<Id> {
     Unknown,
 }
 
-/// Both ends run, but the messages of one do not reach the other.
+/// Both ends run, but the messages of one do not reach the other, or would not after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenLink<Id> {
     pub from: Id,
@@ -43,6 +45,19 @@ pub enum LinkFault {
     OneWay,
     /// Small messages arrive.
     LargeMessages,
+    /// The established connections work.
+    NewConnections,
+}
+
+/// How well a voter is connected, in the order of importance. A leader knows its own numbers exactly, and
+/// never overestimates those of a follower. So each transfer to a greater value is a real gain, and
+/// leadership settles.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Reach {
+    responding_voters: usize,
+    responding_members: usize,
+    /// The links that both ends report as working.
+    faultless_links: usize,
 }
 
 impl<Id: Ord> FromIterator<(Id, Row<Id>)> for LinkTable<Id> {
@@ -62,9 +77,12 @@ impl<Id: Copy + Ord> LinkTable<Id> {
         let ends = (one.min(other), one.max(other));
         let broken = |(from, to), fault| Link::Broken(BrokenLink { from, to, fault });
 
-        // Only the sender notices that.
+        // Only the sender notices these two faults.
         if let Some(direction) = self.direction_with(ends, Contact::OnlySmall) {
             return broken(direction, LinkFault::LargeMessages);
+        }
+        if let Some(direction) = self.direction_with(ends, Contact::OnlyEstablished) {
+            return broken(direction, LinkFault::NewConnections);
         }
         // One response proves both directions. The other end may not have had its own yet.
         if one == other || self.direction_with(ends, Contact::BothWays).is_some() {
@@ -91,11 +109,19 @@ impl<Id: Copy + Ord> LinkTable<Id> {
         let is_reached = |id: &Id| near.iter().any(|it| self.passes_small_messages(*it, *id));
         let reached: Vec<Id> = members.iter().copied().filter(is_reached).collect();
 
+        let is_near_sender = |from: Id, to: Id| {
+            let contact = self.contact(from, to);
+            near.contains(&from)
+                && matches!(contact, Some(Contact::OnlySmall | Contact::OnlyEstablished))
+        };
+
         let mut found = Vec::new();
         for (one, other) in pairs(&reached) {
             let Link::Broken(link) = self.link(one, other) else { continue };
             let has_near_witness = match link.fault {
-                LinkFault::LargeMessages => near.contains(&link.from),
+                LinkFault::LargeMessages | LinkFault::NewConnections => {
+                    is_near_sender(one, other) || is_near_sender(other, one)
+                }
                 LinkFault::Silent | LinkFault::OneWay => {
                     near.contains(&one) || near.contains(&other)
                 }
@@ -110,15 +136,47 @@ impl<Id: Copy + Ord> LinkTable<Id> {
     /// The number of members that the `leader` reaches, and that the `successor` may not reach. They
     /// would stop serving after a transfer of the leadership.
     pub fn members_lost_by(&self, successor: Id, leader: Id) -> usize {
-        let Some(row) = self.rows.get(&leader) else { return 0 };
-        let is_lost = |member: &&Id| {
-            let is_judged = self.contact(successor, **member).is_some()
-                || self.contact(**member, successor).is_some();
-            self.link(leader, **member) == Link::Works
-                && is_judged
-                && self.link(successor, **member) != Link::Works
+        let is_lost = |member: &Id| {
+            let is_judged = self.contact(successor, *member).is_some()
+                || self.contact(*member, successor).is_some();
+            let gets_fault = self.link(leader, *member) == Link::Works
+                && self.link(successor, *member) != Link::Works;
+            let gets_cut_off = self.passes_small_messages(leader, *member)
+                && !self.passes_small_messages(successor, *member);
+            is_judged && (gets_fault || gets_cut_off)
         };
-        row.keys().filter(is_lost).count()
+        self.judged_by(leader).filter(is_lost).count()
+    }
+
+    pub fn has_broken_link(&self, id: Id) -> bool {
+        self.judged_by(id).any(|peer| matches!(self.link(id, peer), Link::Broken(_)))
+    }
+
+    /// Whether the `leader` is one end of a broken link, and the `successor` reaches more members.
+    pub fn is_better_connected(&self, successor: Id, leader: Id, voters: &BTreeSet<Id>) -> bool {
+        if !self.has_broken_link(leader) || mutant!(LeaderKeepsBrokenLink) {
+            return false;
+        }
+        let working = voters.iter().filter(|voter| self.link(successor, **voter) == Link::Works);
+        let could_commit = working.count() > voters.len() / 2;
+        could_commit && self.reach(successor, voters) > self.reach(leader, voters)
+    }
+
+    fn reach(&self, id: Id, voters: &BTreeSet<Id>) -> Reach {
+        let responding =
+            || self.judged_by(id).filter(move |peer| self.passes_small_messages(id, *peer));
+        let is_faultless =
+            |peer: &Id| self.rows.contains_key(peer) && self.link(id, *peer) == Link::Works;
+        Reach {
+            responding_voters: responding().filter(|peer| voters.contains(peer)).count(),
+            responding_members: responding().count(),
+            faultless_links: responding().filter(is_faultless).count(),
+        }
+    }
+
+    /// The members in the row of this replica.
+    fn judged_by(&self, id: Id) -> impl Iterator<Item = Id> {
+        self.rows.get(&id).into_iter().flat_map(BTreeMap::keys).copied()
     }
 
     /// The observer and the peer, if one of the ends reports this contact with the other.
@@ -204,10 +262,29 @@ mod tests {
     }
 
     #[test]
-    fn lost_large_messages_break_a_link_that_the_receiver_reports_as_working() {
+    fn a_fault_that_only_the_sender_notices_breaks_a_link() {
         let mut table = table("abcde", &[]);
         table.rows.get_mut(&'c').unwrap().insert('b', Contact::OnlySmall);
         assert_eq!(broken_links(&table), "cb LargeMessages");
+        table.rows.get_mut(&'c').unwrap().insert('b', Contact::OnlyEstablished);
+        assert_eq!(broken_links(&table), "cb NewConnections");
+    }
+
+    #[test]
+    fn a_voter_is_better_connected_only_if_it_reaches_more_members() {
+        // `d` and `e` are observers.
+        let voters = BTreeSet::from(['a', 'b', 'c']);
+        for (reporting, cuts, expected) in [
+            ("abcde", &[][..], false),
+            ("abde", &["ac", "ca"], true),
+            ("abce", &["ad", "da"], true),
+            ("abde", &["c*", "*c"], false),
+            ("abce", &["ad", "da", "be", "eb"], false),
+            ("abc", &["ad", "da", "ae", "ea", "bc", "cb"], false),
+        ] {
+            let is_better = table(reporting, cuts).is_better_connected('b', 'a', &voters);
+            assert_eq!(is_better, expected, "{cuts:?}");
+        }
     }
 
     #[test]

@@ -42,10 +42,11 @@ fn due_connectors(state: &State) -> Vec<String> {
         identity.sign_ins().accounts.iter().map(|it| AccountRef::of_row(it).connector).collect();
     let deleted = used.into_iter().filter(|id| identity.connectors().get(id).is_none());
 
-    // Below that level, an upgrade would sign out everybody who has moved to another provider long ago.
-    let spares_nobody =
-        |id: &str| state.accounts().accounts_at(id).all(|it| !state.people().has_other_account(it));
-    let due = deleted.filter(|id| state.has(Feature::RemainingAccounts) || spares_nobody(id));
+    // Below that level, the command also signs out those who have moved to another provider. That is
+    // the lesser harm, unless nobody else has an account there.
+    let has_leavers =
+        |id: &str| state.accounts().accounts_at(id).any(|it| !state.people().has_other_account(it));
+    let due = deleted.filter(|id| state.has(Feature::RemainingAccounts) || has_leavers(id));
     due.map(str::to_owned).collect()
 }
 

@@ -6,6 +6,7 @@ mod coverage;
 mod doctor;
 mod dry_run;
 mod effects;
+mod finalization;
 mod middleware;
 mod principals;
 mod repetition;
@@ -20,6 +21,7 @@ mod times;
 mod transport;
 mod warnings;
 
+pub use finalization::finalize_when_due;
 pub use restarts::{Turns, wait_for_turn_to_stop};
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;

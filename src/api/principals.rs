@@ -12,6 +12,7 @@ use muster_state::auth::principal::{GROUP_PREFIX, HOLDER_PREFIXES};
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::User;
 use muster_state::identity::addresses::current_address;
+use muster_state::management::policies::check_principal;
 use muster_text::case;
 use muster_views::users::principal_of;
 use tonic::Status;
@@ -33,6 +34,8 @@ enum Mistake {
     SecondAddress(String),
     List(Vec<String>),
     NoAddress,
+    /// Not one name, as with spaces around it or a second prefix.
+    Malformed,
     /// A login name or a second address of several people.
     Ambiguous,
 }
@@ -48,6 +51,7 @@ impl fmt::Display for Mistake {
                 write!(f, "it is a list, so give {} one by one", parts.join(" and "))
             }
             Mistake::NoAddress => f.write_str("users are named by their e-mail addresses"),
+            Mistake::Malformed => f.write_str("it must be exactly one name after one prefix"),
             Mistake::Ambiguous => {
                 f.write_str("several users have this name beside their own addresses")
             }
@@ -70,7 +74,7 @@ impl<'a> Judge<'a> {
     pub(crate) fn check(&self, principal: &str) -> Result<(), Status> {
         match self.verdict(principal) {
             Verdict::Mistake(mistake) => Err(Status::invalid_argument(format!(
-                "a role for {principal} would have no effect: {mistake}; to use the name anyway, force the change"
+                "a role for {principal} would have no effect: {mistake}; to use the name anyway, force the change (--force)"
             ))),
             Verdict::Known | Verdict::Unknown => Ok(()),
         }
@@ -113,6 +117,8 @@ impl<'a> Judge<'a> {
     fn verdict(&self, principal: &str) -> Verdict {
         if let Some(parts) = list_of_principals(principal) {
             Verdict::Mistake(Mistake::List(parts))
+        } else if is_malformed(principal) {
+            Verdict::Mistake(Mistake::Malformed)
         } else if let Some(name) = principal.strip_prefix(GROUP_PREFIX) {
             self.of_group(name)
         } else if UserName::is_user(principal) && !principal.ends_with(&format!("@{JOB_DOMAIN}")) {
@@ -132,7 +138,7 @@ impl<'a> Judge<'a> {
         }
 
         // The commas of a name such as `cn=ops,ou=groups` separate nothing.
-        let parts = || name.split(',').map(str::trim);
+        let parts = || name.split([',', ';']).map(str::trim);
         if !name.contains('=') && parts().any(|part| known.contains(part)) {
             let groups = parts().map(|part| format!("{GROUP_PREFIX}{part}"));
             return Verdict::Mistake(Mistake::List(groups.collect()));
@@ -193,6 +199,13 @@ pub(crate) fn present_names(state: &State, person: &User) -> Vec<String> {
             || state.management().users().spellings(name).iter().any(|known| known.user == **name)
     };
     person.names.iter().filter(has_signed_in).cloned().collect()
+}
+
+fn is_malformed(principal: &str) -> bool {
+    let Some(prefix) = HOLDER_PREFIXES.iter().find(|prefix| principal.starts_with(*prefix)) else {
+        return false;
+    };
+    check_principal(principal).is_err() || principal.starts_with(&prefix.repeat(2))
 }
 
 fn all_have_addresses(state: &State) -> bool {

@@ -429,6 +429,7 @@ struct UpgradeJson {
     feature_level: u32,
     target_feature_level: u32,
     deferred: bool,
+    finalizes_at: Option<String>,
     obstacles: Vec<String>,
 }
 
@@ -437,6 +438,7 @@ fn upgrade_json(upgrade: &PendingUpgrade) -> UpgradeJson {
         feature_level: upgrade.current_level,
         target_feature_level: upgrade.target_level,
         deferred: upgrade.deferred_since.is_some(),
+        finalizes_at: upgrade.finalizes_at.map(|time| muster_views::fleet::rfc3339(Some(time))),
         obstacles: upgrade.obstacles.clone(),
     }
 }

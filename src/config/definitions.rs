@@ -109,8 +109,9 @@ settings! {
     OPS_LISTEN = single(
         "ops-listen",
         "ADDRESS",
-        "0.0.0.0:31656",
-        "Listen address for health probes and metrics, always plain HTTP.",
+        "",
+        "Listen address for health probes and metrics, always plain HTTP. [default: the host of \
+         grpc-listen with port 31656]",
     ),
     PEER_LISTEN = single(
         "peer-listen",
@@ -217,6 +218,13 @@ settings! {
         "",
         "Identifies the template of the Kubernetes pod, so that the check before an upgrade knows \
          which pods it restarts. The Helm chart sets it.",
+    ),
+    FINALIZE_AFTER = single(
+        "finalize-after",
+        "DURATION",
+        "72h",
+        "How long an upgrade can be rolled back. When all replicas have run the new release for this \
+         time, a healthy group finalizes the upgrade. With 0s, it does so at once, even if it is degraded.",
     ),
     DEFER_FINALIZATION = switch(
         "defer-finalization",

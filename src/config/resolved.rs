@@ -61,6 +61,8 @@ pub struct Config {
     /// Other hosts may use plaintext, and everything while auth is off.
     pub insecure: bool,
     pub defer_finalization: bool,
+    /// Without effect if the finalization is deferred.
+    pub finalize_after: Duration,
     pub notify_root_token: bool,
     pub replace_after: Duration,
     pub bootstrap_token: Option<Secret>,

@@ -76,6 +76,7 @@ struct ReplicaFlags {
     health: HealthResults,
     node: OnceLock<Node>,
     stop_deadline: OnceLock<LogTime>,
+    finalization_delay: OnceLock<Duration>,
     supervisor: Supervisor,
 }
 
@@ -172,6 +173,8 @@ pub struct ReplicaInfo {
     pub unready_reason: Option<HealthProblem>,
     /// The time since the replica was last unready.
     pub ready_time: Duration,
+    /// See [`Replica::rollout_obstacle`].
+    pub rollout_obstacle: Option<String>,
     /// When a replica that waits for its turn stops without one.
     pub stop_deadline: Option<LogTime>,
     pub state_digest: Option<StateDigest>,
@@ -179,8 +182,10 @@ pub struct ReplicaInfo {
     /// may only jump there after an operator has accepted it.
     pub unaccepted_clock_us: Option<u64>,
     pub feature_level: u32,
-    /// If this replica defers finalization: since when it runs a release with its feature level.
+    /// If this replica defers finalization for good: since when it runs a release with its feature level.
     pub deferred_since: Option<prost_types::Timestamp>,
+    /// Otherwise: from when it lets the group finalize an upgrade by itself.
+    pub finalizes_at: Option<LogTime>,
     pub election_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub api_port: u16,
@@ -224,6 +229,8 @@ impl Replica {
         let license = Expiry::of_license(&local.view, clock::to_message(self.time()).seconds);
         let (notices, problems) =
             self.problems().into_iter().partition(|found| self.is_notice(found));
+        let upgraded_at = self.group.upgrade_deferred_since();
+        let delay = self.flags.finalization_delay.get().copied();
 
         ReplicaInfo {
             uptime: self.identity.started.elapsed(),
@@ -249,11 +256,15 @@ impl Replica {
             notices,
             unready_reason: self.unready_reason(),
             ready_time: self.ready_time(),
+            rollout_obstacle: self.rollout_obstacle(),
             stop_deadline: self.flags.stop_deadline.get().copied(),
             state_digest: self.state_digest(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
-            deferred_since: self.group.upgrade_deferred_since().map(clock::to_message),
+            deferred_since: upgraded_at.filter(|_| delay.is_none()).map(clock::to_message),
+            finalizes_at: upgraded_at
+                .zip(delay)
+                .map(|(at, delay)| LogTime::from_micros(at.0) + delay),
             election_timeout: status.election_timeout,
             heartbeat_interval: status.heartbeat_interval,
             api_port: self.identity.api_port,
@@ -266,6 +277,11 @@ impl Replica {
     /// Only the first call has an effect.
     pub fn set_node(&self, node: Node) {
         self.flags.node.get_or_init(|| node);
+    }
+
+    /// Without this call, a deferred finalization waits for an operator. Only the first call has an effect.
+    pub fn set_finalization_delay(&self, delay: Duration) {
+        self.flags.finalization_delay.get_or_init(|| delay);
     }
 
     /// Tells other stopping voters how long this one can wait for its turn. Only the first call has an effect.

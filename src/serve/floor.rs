@@ -57,7 +57,8 @@ fn blocking_peer(peers: Vec<ReplicaStatus>) -> Option<ReplicaStatus> {
     }
     peers.into_iter().find(|peer| {
         let is_new_group = peer.feature_level == level::OLDEST;
-        let defers = peer.finalization_deferred_since.is_some() && !is_new_group;
+        let waits = peer.finalization_deferred_since.is_some() || peer.finalizes_at.is_some();
+        let defers = waits && !is_new_group;
         peer.supported_feature_level < level::FLOOR || defers
     })
 }

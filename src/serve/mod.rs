@@ -234,6 +234,9 @@ async fn start(
         is_pod: config.pod_uid.is_some(),
         pod_revision: config.pod_revision.clone().unwrap_or_default(),
     });
+    if !config.defer_finalization {
+        replica.set_finalization_delay(config.finalize_after);
+    }
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
 
@@ -345,6 +348,7 @@ fn start_tasks(
         supervisor.restartable("own-name", server, own_name::watch),
         supervisor.restartable("membership-log", server, membership_log::watch),
         supervisor.restartable("revision", server, revision::follow),
+        supervisor.restartable("finalization", server, muster_api::finalize_when_due),
         supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),
     ];
     if server.config.auto_join.is_some() {

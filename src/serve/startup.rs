@@ -406,7 +406,7 @@ pub(super) async fn start_group(
         placement: config.placement.clone(),
         snapshot: snapshot_policy(config),
         membership_timers: membership_timers(config),
-        defers_upgrade: config.defer_finalization,
+        defers_upgrade: config.defer_finalization || !config.finalize_after.is_zero(),
         seed: entropy::seed(),
         clock: Arc::new(|| SystemClock.now()),
         on_excluded,

@@ -1,7 +1,7 @@
 //! Feature levels. All replicas must apply an entry identically, also during a rolling upgrade. So
 //! a release that changes a rule, a command or a record keeps the previous behaviour until the
-//! group's level is raised. The leader raises it with a log entry once all voters support the new
-//! level.
+//! group's level is raised. The leader raises it with a log entry when all voters support the new
+//! level, and the time for a rollback is over. A repair that keeps somebody out must not wait for that.
 
 use muster_log::{Rejection, RejectionKind};
 
@@ -18,8 +18,7 @@ pub const FLOOR: u32 = 11;
 pub const NEWEST: u32 = 12;
 
 /// What an operator must do to get a feature that the group's level lacks.
-pub const HOW_TO_RAISE: &str =
-    "upgrade all replicas, and run `muster upgrade finalize` if finalization is deferred";
+pub const HOW_TO_RAISE: &str = "upgrade all replicas, and run `muster upgrade finalize`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {

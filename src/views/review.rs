@@ -8,6 +8,8 @@ use crate::fleet::rfc3339;
 /// Stands for Muster itself in the place of a cluster's ID.
 pub const MUSTER: &str = "(muster)";
 
+const UNUSED_NAME: &str = "unused-name";
+
 /// What a review looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReviewFinding {
@@ -16,6 +18,7 @@ pub enum ReviewFinding {
     AllUsers,
     TokenWithoutExpiry,
     SecondAgentToken,
+    UnusedName,
 }
 
 impl ReviewFinding {
@@ -26,6 +29,7 @@ impl ReviewFinding {
             ReviewFinding::AllUsers => "all-users",
             ReviewFinding::TokenWithoutExpiry => "token-without-expiry",
             ReviewFinding::SecondAgentToken => "second-agent-token",
+            ReviewFinding::UnusedName => UNUSED_NAME,
         };
         row.findings.push(name.to_owned());
     }
@@ -39,6 +43,7 @@ pub fn finding_text(name: &str) -> &str {
         "all-users" => "applies to all users",
         "token-without-expiry" => "has a token that never expires",
         "second-agent-token" => "has a token besides that of the agent",
+        UNUSED_NAME => "not in force, as nobody signs in with this name",
         unknown => unknown,
     }
 }
@@ -78,6 +83,9 @@ pub fn source_text(row: &AccessRow) -> String {
         (source, "") => source.to_owned(),
         (source, name) => format!("{source}, also policy {name}"),
     };
+    if row.findings.iter().any(|name| name == UNUSED_NAME) {
+        text.extend([", ", finding_text(UNUSED_NAME)]);
+    }
     if row.from_next_login {
         text.push_str(", from the next login");
     }

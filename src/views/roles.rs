@@ -20,14 +20,13 @@ pub fn change(
     added.sort();
     added.dedup();
 
-    let mut meant = Vec::new();
-    if old.is_empty() {
-        let mut names: Vec<String> =
-            principal.split(',').map(|part| principal_of(part.trim())).collect();
-        names.extend(aliases.iter().cloned().chain([principal.to_owned()]));
-        let is_meant = |holder: &&String| names.iter().any(|name| case::is_same(name, holder));
-        meant = holders.keys().filter(is_meant).cloned().collect();
-    }
+    let mut names: Vec<String> =
+        principal.split(',').map(|part| principal_of(part.trim())).collect();
+    names.extend(aliases.iter().cloned().chain([principal.to_owned()]));
+    let is_meant = |holder: &&String| {
+        *holder != principal && names.iter().any(|name| case::is_same(name, holder))
+    };
+    let meant = holders.keys().filter(is_meant).cloned().collect();
 
     let (kept, removed) = old.into_iter().partition(|role| roles.contains(role));
     RoleChange {
@@ -42,7 +41,8 @@ pub fn change(
 
 /// Whether a removal has missed those for whom it was evidently meant.
 pub fn has_missed(change: &RoleChange) -> bool {
-    change.added.is_empty() && !change.meant.is_empty()
+    [&change.added, &change.removed, &change.kept].iter().all(|roles| roles.is_empty())
+        && !change.meant.is_empty()
 }
 
 /// Such as `user:ann@example.com has lost debugger, and keeps onCall`.

@@ -16,7 +16,7 @@ PODS = ["muster-0", "muster-1", "muster-2"]
 SERVERS = "--selector=app.kubernetes.io/component=server"
 CHECK = "job/muster-upgrade-check"
 TIMEOUT = f"--timeout={TIMEOUT_S}s"
-ONE_REPLICA = {"replicas": 1, "upgrade": {"minReadySeconds": 0, "timeout": "5s"}}
+ONE_REPLICA = {"replicas": 1, "upgrade": {"timeout": "5s"}}
 
 
 class Release:
@@ -55,6 +55,9 @@ class Release:
         kinds = "validatingadmissionpolicies,validatingadmissionpolicybindings"
         self.kubectl("delete", kinds, f"{self.namespace}.muster", "--ignore-not-found")
         self.kubectl("delete", "namespace", *self.own_namespaces, "--ignore-not-found", "--wait=false")
+        # The last voters would wait for a quorum that does not return.
+        for namespace in self.own_namespaces:
+            self.attempt("kubectl", "--namespace", namespace, "delete", "pods", "--all", "--now", "--wait=false")
 
     def describe(self):
         kubectl = ["kubectl", "--namespace", self.namespace]

@@ -202,14 +202,26 @@ def test_the_root_token_activates_auth_with_a_later_license():
     assert variables(rendered("login"))["ACTIVATE_AUTH"] == "true"
 
 
+def test_a_new_load_balancer_needs_auth_or_an_explicit_choice():
+    balancer = {"service": {"type": "LoadBalancer"}}
+    for values in (balancer, {"sharedPort": balancer | {"enabled": True}}):
+        with pytest.raises(RenderError, match="without auth"):
+            render(values)
+        render(values, flags=["--is-upgrade"])
+        render(values | {"auth": {"enabled": False}})
+
+
 def test_only_an_insecure_server_is_open_before_auth():
-    exposed = {"sharedPort": {"enabled": True, "service": {"type": "LoadBalancer"}}}
+    exposed = {"sharedPort": {"enabled": True, "service": {"type": "NodePort"}}}
     assert "everybody is an administrator" not in notes(exposed)
     assert "everybody is an administrator" in notes(exposed | {"settings": {"insecure": True}})
 
 
 def test_reused_values_may_have_the_default_of_a_removed_switch():
     assert render({"auth": {"requireVerifiedEmail": False}}) == rendered("default")
+    assert render({"upgrade": {"minReadySeconds": 10}}) == rendered("default")
+    ports = {"service": {"ports": {"metrics": 31656}}, "sharedPort": {"service": {"ports": {"metrics": 0}}}}
+    assert render(ports) == rendered("default")
 
 
 def test_variables_are_settings():
@@ -374,6 +386,8 @@ def test_members_see_the_same_as_with_pachyderms_chart(name):
     for part in expected.get("AUTH_CONFIG", []):
         if isinstance(part, dict):
             del part["require_email_verified"]
+    # Only the Service muster-metrics has that port.
+    expected = {fact: value for fact, value in expected.items() if "metrics" not in fact}
     assert facts(rendered(name)) == expected
 
 

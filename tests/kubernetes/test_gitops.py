@@ -38,6 +38,11 @@ def test_finalization_is_deferred_by_a_variable():
     assert "MUSTER_DEFER_FINALIZATION" not in variables(render({}))
 
 
+def test_helm_never_removes_the_guard():
+    guard = [it for it in render({"upgrade": {"guard": True}}).values() if "AdmissionPolicy" in it["kind"]]
+    assert [it["metadata"]["annotations"]["helm.sh/resource-policy"] for it in guard] == ["keep", "keep"]
+
+
 def test_chart_has_no_links_and_current_copies():
     assert [path for path in CHART.rglob("*") if path.is_symlink()] == []
     for readme in CHART.parent.glob("*/README.md"):
@@ -118,8 +123,8 @@ def test_the_deadline_of_the_upgrade_check_leaves_it_its_time():
     deadlines = [
         it["Job/muster-upgrade-check"]["spec"]["activeDeadlineSeconds"] for it in (rendered("default"), patient)
     ]
-    margin, pause = 600, 10
-    assert deadlines == [margin + pause + 2 * 60, margin + pause + 2 * 25.5 * 3600]
+    margin = 600
+    assert deadlines == [margin + 2 * 60, margin + 2 * 25.5 * 3600]
 
 
 def test_service_account():
@@ -252,8 +257,25 @@ def test_wrong_values_are_rejected(values, message):
         render(load(values), flags=[])
 
 
+def test_an_ingress_has_tls_unless_that_is_turned_off():
+    def rendered_with(**tls):
+        return json.dumps(render({"ingress": {"enabled": True, "host": "login.example", "tls": tls}}))
+
+    with pytest.raises(RenderError, match="an Ingress needs"):
+        rendered_with()
+    assert '"hosts": ["login.example"]' in rendered_with(secretName="login")
+    assert '"hosts"' not in rendered_with(enabled=False)
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_only_one_service_has_the_metrics_port(name):
+    services = [it for it in render(VALUES[name]).values() if it["kind"] == "Service"]
+    (service,) = [it for it in services if "prom-metrics" in json.dumps(it["spec"]["ports"])]
+    assert service["metadata"]["name"].endswith("-metrics") and "type" not in service["spec"]
+
+
 def test_warnings():
-    values = {"ingress": {"enabled": True, "host": "login.example"}}
+    values = {"ingress": {"enabled": True, "host": "login.example", "tls": {"secretName": "login"}}}
     assert re.findall("WARNING: (all users|the image)", notes(values)) == ["all users", "the image"]
     assert "WARNING" not in notes(values | {"trustedProxies": ["10.1.0.0/24"], "image": {"repository": "a.example/b"}})
 

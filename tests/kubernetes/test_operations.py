@@ -17,8 +17,7 @@ RELEASED_COMMIT = "f28f41b8"
 RELEASED_LEVEL = 11
 LEVEL = 12
 SHORT_DELAYS = {
-    "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s"},
-    "upgrade": {"minReadySeconds": 0},
+    "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s", "shutdown-wait": "10s"},
 }
 
 
@@ -45,6 +44,7 @@ def test_upgrade_from_the_previous_release_and_drain(cluster, release):
         assert identities(release.wait_voters(3)) == identities(before)
 
         # A release with a lower feature level cannot return.
+        release.run(*release.command("upgrade", "finalize", "--yes"))
         until("the newest feature level", lambda: reported(release, "feature_level") == {LEVEL})
         if RELEASED and RELEASED_LEVEL < LEVEL:
             release.refused_upgrade(image=released)
@@ -68,7 +68,7 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
     rollback = release.helm("rollback", "muster", "1")
 
     release.chart = CHART
-    release.upgrade(image=current, upgrade=SHORT_DELAYS["upgrade"] | {"deferFinalization": True})
+    release.upgrade(image=current)
     release.test()
     Members(release).register()
     locked = release.attempt(*release.command("user", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
@@ -94,6 +94,25 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
         assert reported(release, "version") == {VERSION}
         guide.leave_pending_rollback(release)
         release.upgrade()
+
+
+def test_the_guard_denies_a_deletion_after_a_rollback(release):
+    release.create_secrets()
+    release.upgrade(**SHORT_DELAYS, license=release.issue_license())
+    release.upgrade("--no-hooks", upgrade={"guard": True})
+    release.run(*release.helm("rollback", "muster", "1", "--no-hooks"))
+    release.start_upgrade("--no-hooks", image=release.values["image"] | {"tag": "missing"})
+
+    # Before Kubernetes 1.37, the policy leaves the controller alone.
+    policy = f"validatingadmissionpolicy/{release.namespace}.muster"
+    change = [{"op": "replace", "path": "/spec/variables/0/expression", "value": "true"}]
+    assert release.field(policy, ".spec.variables[0].name") == "hasNewRule"
+    release.kubectl("patch", policy, "--type=json", "--patch", json.dumps(change))
+
+    delete = ["kubectl", "--namespace", release.namespace, "delete", "pod", "muster-1", "--dry-run=server"]
+    controller = "--as=system:serviceaccount:kube-system:statefulset-controller"
+    until("the denial", lambda: "keeps its last good revision" in release.attempt(*delete, controller).stderr)
+    release.run(*delete)
 
 
 def released_chart(release):

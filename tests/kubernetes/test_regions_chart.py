@@ -75,7 +75,7 @@ def test_the_network_policy_admits_the_other_regions():
         ("identity.host=a.example:8443", "grpcs://a.example:8443", True),
         ("sharedPort.tls.secretName=public", "grpcs://muster.example:443", False),
         ("sharedPort.tls.enabled=false", "grpc://muster.example:80", False),
-        ("ingress.enabled=true,ingress.host=a.example", "grpcs://a.example:443", False),
+        ("ingress.enabled=true,ingress.host=a.example,ingress.tls.secretName=a", "grpcs://a.example:443", False),
         ("group.joinAddress=grpcs://a.example:31650", "grpcs://a.example:31650", True),
     ],
 )
@@ -89,8 +89,7 @@ def test_the_grace_period_follows_the_wait():
         grace_period = server_pod(objects)["spec"]["terminationGracePeriodSeconds"]
         return variables(objects).get("MUSTER_SHUTDOWN_WAIT"), grace_period
 
-    assert times(rendered("default")) == (None, 60)
-    assert times(rendered("regions")) == ("2m", 180)
+    assert times(rendered("default")) == times(rendered("regions")) == ("2m", 180)
     assert times(render_with("settings.shutdown-wait=10m30s")) == ("10m30s", 690)
     assert times(render_with("settings.shutdown-wait=0")) == ("0", 60)
 

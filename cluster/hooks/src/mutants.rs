@@ -205,6 +205,8 @@ mutants! {
     LeaseLapsesEarly,
     /// Stopping voters ignore how long the others have waited.
     WaitingVotersOvertaken,
+    /// A restarted pod lets the rollout go on as soon as it follows the leader.
+    ReadyWithoutLinks,
     ;
     // Broken links.
     /// A broken link opens no incident.
@@ -215,4 +217,8 @@ mutants! {
     StatusNotRelayed,
     /// A follower counts towards the redundancy if it reaches the leader.
     FollowerLinksIgnored,
+    /// A link is judged only by its established connections.
+    NewConnectionsUntested,
+    /// A leader stays, although another voter reaches more members.
+    LeaderKeepsBrokenLink,
 }

@@ -50,7 +50,8 @@ pub struct MembershipPolicy {
     /// A new leader removes no member automatically for this long.
     pub new_leader_grace_ticks: u64,
     /// No leader removes a member automatically for this long after any member reconnected, nor
-    /// moves leadership to a preferred region after a disturbance.
+    /// moves leadership to a preferred region after a disturbance. A broken link of the leader must last
+    /// as long before it hands over.
     pub reconnect_grace_ticks: u64,
     pub tick_us: u64,
     /// Minimum interval between two automatic removals of dead voters, in microseconds of log time.

@@ -19,6 +19,8 @@ pub enum Contact {
     BothWays,
     /// As `BothWays`, but this replica's large messages are lost. Only the transport can tell that.
     OnlySmall,
+    /// As `BothWays`, but this replica cannot open a new connection. Only the transport can tell that.
+    OnlyEstablished,
     /// Messages of the peer arrive, but it does not respond to those of this replica.
     OnlyInbound,
     /// Nothing arrives from the peer.
@@ -28,7 +30,7 @@ pub enum Contact {
 impl Contact {
     /// Whether at least small messages pass in both directions.
     pub fn responds(self) -> bool {
-        matches!(self, Contact::BothWays | Contact::OnlySmall)
+        matches!(self, Contact::BothWays | Contact::OnlySmall | Contact::OnlyEstablished)
     }
 }
 

@@ -82,6 +82,14 @@ impl Core {
             }
             common = common.common(report.formats());
         }
+        // An empty group has no earlier release to return to. If it stopped at the floor, a slow voter
+        // would make its first start look like an upgrade, which is then deferred.
+        let first = Formats::default();
+        let is_empty = self.membership.record.formats == first
+            && self.config.loaded_state_format == first.state;
+        if is_empty && self.config.defers_upgrade {
+            return Some(common);
+        }
         Some(Formats { state: floor, ..common })
     }
 }

@@ -31,11 +31,25 @@ impl Core {
         }
     }
 
-    /// Transfers leadership if a less impaired voter can take over. Returns whether a transfer has
-    /// started.
-    pub(super) fn yield_to_healthier_voter(&mut self) -> bool {
+    /// Follows which voters are better connected than this leader; called at each of its ticks.
+    pub(super) fn observe_links(&mut self) {
+        let voters = &self.membership.conf.voters;
+        let since = &mut self.controller.better_connected_since;
+        since.retain(|id, _| voters.contains(id));
+        for id in voters {
+            if self.links.is_better_connected(*id, self.config.me, voters) {
+                since.entry(*id).or_insert(self.ticks);
+            } else {
+                since.remove(id);
+            }
+        }
+    }
+
+    /// Transfers leadership if a voter can take over that is less impaired, or that has been better
+    /// connected for some time. Returns whether a transfer has started.
+    pub(super) fn yield_to_better_voter(&mut self) -> bool {
         let own = self.own_impairment();
-        if own == Impairment::NONE {
+        if own == Impairment::NONE && self.controller.better_connected_since.is_empty() {
             return false;
         }
         // Before that, not all voters have reported their health.
@@ -47,20 +61,30 @@ impl Core {
             return false;
         }
 
-        let is_healthier = |id| {
+        let is_better = |id| {
             let Some(other) = self.reported_impairment(id) else { return false };
+            // A voter at which more would fail would only return the leadership.
+            if self.has_long_been_better_connected(id) {
+                return other.without_minor_problems() <= own.without_minor_problems();
+            }
             // A minor problem is no reason to cut off a member.
             if self.members_lost_by(id) > 0 {
                 return other.without_minor_problems() < own.without_minor_problems();
             }
             other < own || mutant!(YieldToAnyone)
         };
-        let Some(to) = self.successor(|id| is_healthier(id) && self.can_take_over(id)) else {
+        let Some(to) = self.successor(|id| is_better(id) && self.can_take_over(id)) else {
             return false;
         };
         self.controller.next_transfer_tick = self.ticks + RETRY_TIMEOUTS * self.election_ticks();
         self.node.transfer_leader(to.0);
         true
+    }
+
+    fn has_long_been_better_connected(&self, id: ReplicaId) -> bool {
+        let period = self.config.membership_policy.reconnect_grace_ticks;
+        let since = self.controller.better_connected_since.get(&id);
+        since.is_some_and(|since| self.ticks - since >= period)
     }
 
     /// Whether a voter keeps up, and would not return leadership because it is being removed.

@@ -43,6 +43,8 @@ pub(super) struct MembershipController {
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
     pub(super) next_transfer_tick: u64,
+    /// Since when each voter has reached more members than this leader.
+    pub(super) better_connected_since: BTreeMap<ReplicaId, u64>,
     reconnected_at: BTreeMap<ReplicaId, u64>,
     pub(super) placement: PlacementController,
 }
@@ -100,7 +102,8 @@ impl Core {
 
         self.update_observers(now);
         self.observe_voters(now);
-        if self.yield_to_healthier_voter() || !self.clock.is_known() {
+        self.observe_links();
+        if self.yield_to_better_voter() || !self.clock.is_known() {
             return;
         }
         if self.must_postpone_proposals() {

@@ -403,10 +403,8 @@ impl<M: StateMachine> Group<M> {
         for record in group.members.values() {
             let seen = status.core.members.iter().find(|seen| seen.id == record.member.id);
             let mut contact = seen.and_then(|seen| seen.contact);
-            if contact == Some(Contact::BothWays)
-                && self.inner.peers.loses_large_messages(record.member.id)
-            {
-                contact = Some(Contact::OnlySmall);
+            if contact == Some(Contact::BothWays) {
+                contact = Some(self.inner.peers.contact_with_responding(record.member.id));
             }
             members.push(GroupMemberStatus {
                 member: record.member.clone(),

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::Peers;
 use super::hello::{Hello, InfoRequest};
+use super::inquiry::PROBE_TIMEOUT;
 use super::peer_connections::PeerConnections;
 use crate::types::{GroupMember, ReplicaId};
 
@@ -80,7 +81,7 @@ impl PeerConnections {
     async fn probe_until_answered(&self, peer: &GroupMember, address: &str) {
         let mut pause = RETRY_DELAY_MIN;
         let mut has_warned = false;
-        while let Err(error) = self.probe_at(peer, address).await {
+        while let Err(error) = self.probe_at(peer, address, PROBE_TIMEOUT).await {
             // Only this side knows why the address does not work.
             if pause == RETRY_DELAY_MAX && !has_warned {
                 tracing::warn!(

@@ -13,7 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::connection::{self, ByteStream, Channel, ConnectionError};
 use super::frame::FrameKind;
 use super::hello::{PROTOCOL, Reason, Welcome};
+use super::inquiry::PROBE_TIMEOUT;
 use super::large_messages::LargeMessages;
+use super::new_connections::NewConnections;
 use super::peer_addresses::PeerAddresses;
 use super::peer_connections::PeerConnections;
 use super::send_queue::{ConnectionWriter, SendQueue};
@@ -43,6 +45,7 @@ pub(super) struct Dialler {
     pub(super) queue: Arc<SendQueue>,
     /// Shared with the dialler of the other lane.
     pub(super) large_messages: Arc<LargeMessages>,
+    pub(super) new_connections: Arc<NewConnections>,
     /// Notified when the peer connects: then the next attempt starts immediately.
     pub(super) wake: Arc<Notify>,
     pub(super) stop: CancellationToken,
@@ -175,8 +178,11 @@ impl Dialler {
 
     /// The peer sends its messages on its own connection.
     async fn read_until_broken(&self, from_peer: ReadHalf<Box<dyn ByteStream>>) -> ConnectionError {
-        let probe = || self.connections.probe(&self.peer);
-        let note = |number| self.large_messages.note_acknowledgement(self.lane, number);
+        let probe = || self.connections.probe(&self.peer, PROBE_TIMEOUT);
+        let note = |number| {
+            self.large_messages.note_acknowledgement(self.lane, number);
+            self.new_connections.note_acknowledgement();
+        };
         liveness::read_acknowledgements(from_peer, &self.peer.name, probe, note).await
     }
 

@@ -16,7 +16,7 @@ use crate::types::{GroupMember, ReplicaId};
 
 const RESPONDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Four round trips to another continent, with a margin.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// For the status of a member on a local network.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// With [`RELAY_TIME`], this stays below the timeout of the client's request.
@@ -65,8 +65,12 @@ enum Wanted {
 
 impl PeerConnections {
     /// Succeeds if the member answers on a new connection, at any of its addresses.
-    pub(super) async fn probe(&self, member: &GroupMember) -> Result<(), ConnectionError> {
-        let probe = |address: String| async move { self.probe_at(member, &address).await };
+    pub(super) async fn probe(
+        &self,
+        member: &GroupMember,
+        limit: Duration,
+    ) -> Result<(), ConnectionError> {
+        let probe = |address: String| async move { self.probe_at(member, &address, limit).await };
         let mut results: FuturesUnordered<_> =
             self.addresses(member).into_iter().map(probe).collect();
 
@@ -82,8 +86,9 @@ impl PeerConnections {
         &self,
         member: &GroupMember,
         address: &str,
+        limit: Duration,
     ) -> Result<(), ConnectionError> {
-        let response = self.request_info(member, address, Wanted::Identity, PROBE_TIMEOUT).await?;
+        let response = self.request_info(member, address, Wanted::Identity, limit).await?;
         if response.name != member.name {
             return Err(ConnectionError::Rejected(Reason::WrongReplica));
         }

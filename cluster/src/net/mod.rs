@@ -19,6 +19,7 @@ use self::listener::{LogThrottle, PeerListener, UnauthenticatedConnections};
 use self::peer_connections::PeerConnections;
 use self::send_queue::PushError;
 use crate::copies::{LogExtent, Phase, ProcessId};
+use crate::links::Contact;
 use crate::types::{GroupId, GroupMember, ReplicaId};
 use muster_system::tcp::CachingResolver;
 
@@ -34,6 +35,7 @@ mod inquiry;
 mod large_messages;
 mod listener;
 pub mod liveness;
+mod new_connections;
 mod peer_addresses;
 mod peer_connections;
 mod progress;
@@ -247,9 +249,9 @@ impl Peers {
         self.shared.inbound.excluded()
     }
 
-    /// Whether only this replica's small messages reach the peer.
-    pub(crate) fn loses_large_messages(&self, peer: ReplicaId) -> bool {
-        self.shared.connections.loses_large_messages(peer)
+    /// The contact with a peer that responds. Only the transport notices the faults of such a link.
+    pub(crate) fn contact_with_responding(&self, peer: ReplicaId) -> Contact {
+        self.shared.connections.contact_with_responding(peer)
     }
 
     /// Connects to new and moved members, and disconnects replicas that are not members.

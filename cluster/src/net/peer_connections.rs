@@ -14,11 +14,13 @@ use super::address_checks::AddressChecks;
 use super::dialler::Dialler;
 use super::hello::{Hello, PROTOCOL, ProcessInfo, Reason};
 use super::large_messages::LargeMessages;
+use super::new_connections::NewConnections;
 use super::peer_addresses::PeerAddresses;
 use super::send_queue::{Route, SendQueue};
 use super::start_check::ProbeTarget;
 use super::{Lane, LocalReplica};
 use crate::copies::Phase;
+use crate::links::Contact;
 use crate::types::{GroupMember, ReplicaId};
 
 /// Maximum number of connected members that are not in the local member list yet.
@@ -65,6 +67,7 @@ struct Peer {
     addresses: Arc<PeerAddresses>,
     lanes: BTreeMap<Lane, PeerLane>,
     large_messages: Arc<LargeMessages>,
+    new_connections: Arc<NewConnections>,
     stop: CancellationToken,
 }
 
@@ -226,8 +229,13 @@ impl PeerConnections {
         self.read().peers.values().filter(is_open).map(|peer| peer.member.clone()).collect()
     }
 
-    pub(super) fn loses_large_messages(&self, id: ReplicaId) -> bool {
-        self.read().peers.get(&id).is_some_and(|peer| peer.large_messages.are_lost())
+    pub(super) fn contact_with_responding(&self, id: ReplicaId) -> Contact {
+        let table = self.read();
+        match table.peers.get(&id) {
+            Some(peer) if peer.large_messages.are_lost() => Contact::OnlySmall,
+            Some(peer) if peer.new_connections.are_blocked() => Contact::OnlyEstablished,
+            Some(_) | None => Contact::BothWays,
+        }
     }
 
     pub(super) fn listed_members(&self) -> Vec<GroupMember> {
@@ -251,6 +259,7 @@ impl PeerConnections {
         let configured = self.configured_addresses.get(&member.name).map_or(&[][..], Vec::as_slice);
         let addresses = Arc::new(PeerAddresses::new(&member.address, configured));
         let large_messages = Arc::<LargeMessages>::default();
+        let new_connections = Arc::<NewConnections>::default();
 
         for lane in [Lane::Control, Lane::Bulk] {
             let queue = Arc::new(SendQueue::default());
@@ -263,6 +272,7 @@ impl PeerConnections {
                 lane,
                 queue,
                 large_messages: Arc::clone(&large_messages),
+                new_connections: Arc::clone(&new_connections),
                 wake,
                 stop: stop.clone(),
             };
@@ -272,7 +282,11 @@ impl PeerConnections {
         let checks = Arc::clone(self).check_announced_addresses(member.clone());
         self.spawn("peer-dialler", stop.clone().run_until_cancelled_owned(checks).map(drop));
 
-        Peer { member, unlisted_revision, addresses, lanes, large_messages, stop }
+        let probes =
+            Arc::clone(self).check_new_connections(member.clone(), Arc::clone(&new_connections));
+        self.spawn("peer-dialler", stop.clone().run_until_cancelled_owned(probes).map(drop));
+
+        Peer { member, unlisted_revision, addresses, lanes, large_messages, new_connections, stop }
     }
 
     pub(super) fn addresses(&self, member: &GroupMember) -> Vec<String> {

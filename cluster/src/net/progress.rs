@@ -16,9 +16,9 @@ use super::{Lane, PeerEvents};
 const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
 /// Well below [`crate::copies::SILENCE_MAX`].
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// More than an Ethernet packet holds, so that TCP sends one of the full size.
-const PADDING_BYTES: usize = 1500;
-/// More frequent padding would add over a tenth to the traffic of an idle group.
+/// More than a jumbo frame holds, so that TCP sends one of the full size.
+const PADDING_BYTES: usize = 9216;
+/// So a wrong MTU is noticed within a minute, at about 230 bytes a second.
 const PADDING_INTERVAL: Duration = Duration::from_secs(40);
 /// The protobuf key of field 102 with wire type VARINT, which no other message begins with.
 const KEY: [u8; 2] = [0xb0, 0x06];

@@ -9,6 +9,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Delay after which the next address is tried in parallel (RFC 8305, section 5).
 pub const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
@@ -51,7 +53,7 @@ pub async fn connect(
 #[derive(Clone, Debug)]
 pub struct CachingResolver {
     names: Arc<Mutex<BTreeMap<String, CachedName>>>,
-    /// After this time, the addresses of the previous lookup are used.
+    /// When a lookup has run for this long, the addresses of the previous one are used.
     patience: Duration,
 }
 
@@ -64,7 +66,14 @@ impl Default for CachingResolver {
 #[derive(Debug, Default)]
 struct CachedName {
     addresses: Vec<SocketAddr>,
-    is_pending: bool,
+    lookup: Option<RunningLookup>,
+}
+
+#[derive(Debug)]
+struct RunningLookup {
+    started: Instant,
+    /// Its receivers wake up when it is dropped.
+    end: watch::Sender<()>,
 }
 
 impl CachingResolver {
@@ -86,10 +95,15 @@ impl CachingResolver {
         if let Ok(address) = place.parse() {
             return Ok(vec![address]);
         }
-        let (known, is_pending) = self.start_lookup(place);
-        if is_pending && !known.is_empty() {
-            return Ok(known);
+        if let Some((started, mut end)) = self.running_lookup(place) {
+            let _has_ended = tokio::time::timeout_at(started + self.patience, end.changed()).await;
+            let known = self.cached(place);
+            if !known.is_empty() {
+                return Ok(known);
+            }
         }
+
+        let known = self.start_lookup(place);
         // The lookup continues after a timeout: its result is cached for the next attempt.
         let resolver = self.clone();
         let wanted = place.to_owned();
@@ -114,15 +128,29 @@ impl CachingResolver {
         }
     }
 
-    /// Returns the cached addresses and whether a lookup is running already; marks it as running.
-    fn start_lookup(&self, place: &str) -> (Vec<SocketAddr>, bool) {
+    fn cached(&self, place: &str) -> Vec<SocketAddr> {
+        self.lock().get(place).map(|known| known.addresses.clone()).unwrap_or_default()
+    }
+
+    /// The start of the lookup that is running for this name, and a notification of its end.
+    fn running_lookup(&self, place: &str) -> Option<(Instant, watch::Receiver<()>)> {
+        let names = self.lock();
+        let lookup = names.get(place)?.lookup.as_ref()?;
+        Some((lookup.started, lookup.end.subscribe()))
+    }
+
+    /// Marks a lookup as running, and returns the cached addresses.
+    fn start_lookup(&self, place: &str) -> Vec<SocketAddr> {
         let mut names = self.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(place) {
             names.clear();
         }
         let known = names.entry(place.to_owned()).or_default();
-        let was_pending = std::mem::replace(&mut known.is_pending, true);
-        (known.addresses.clone(), was_pending)
+        known.lookup.get_or_insert_with(|| RunningLookup {
+            started: Instant::now(),
+            end: watch::Sender::new(()),
+        });
+        known.addresses.clone()
     }
 
     /// Stores the result of a lookup, unless it has failed.
@@ -133,7 +161,7 @@ impl CachingResolver {
     ) -> io::Result<Vec<SocketAddr>> {
         let mut names = self.lock();
         let known = names.entry(place.to_owned()).or_default();
-        known.is_pending = false;
+        known.lookup = None;
         let mut found = found?;
         if let Some(reached) = known.addresses.first().filter(|address| found.contains(address)) {
             put_first(&mut found, *reached);
@@ -231,18 +259,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn simultaneous_callers_get_the_result_of_the_running_lookup() {
+        let resolver = CachingResolver::with_patience(LIMIT);
+        let [old, new] = [1, 2].map(|host| SocketAddr::from(([127, 0, 0, host], 1)));
+        let place = "receiver.invalid:1";
+        resolver.finish_lookup(place, Ok(vec![old])).unwrap();
+        resolver.start_lookup(place);
+
+        let answer = async {
+            tokio::task::yield_now().await;
+            resolver.finish_lookup(place, Ok(vec![new])).unwrap();
+        };
+        let (first, second, ()) =
+            tokio::join!(resolver.addresses(place), resolver.addresses(place), answer);
+        assert_eq!([first.unwrap(), second.unwrap()], [[new], [new]]);
+    }
+
+    #[tokio::test]
     async fn cached_addresses_are_used_while_a_lookup_is_pending_or_fails() {
         let resolver = CachingResolver::default();
         let addresses: Vec<SocketAddr> =
             vec!["192.0.2.1:1".parse().unwrap(), "192.0.2.2:1".parse().unwrap()];
         let place = "peer.invalid:1";
         resolver.finish_lookup(place, Ok(addresses.clone())).unwrap();
-        assert_eq!(resolver.start_lookup(place), (addresses.clone(), false));
+        assert_eq!(resolver.start_lookup(place), addresses);
         assert_eq!(resolver.addresses(place).await.unwrap(), addresses, "while it is pending");
         resolver.finish_lookup(place, Err(io::ErrorKind::NotFound.into())).unwrap_err();
         resolver.move_to_front(place, addresses[1]);
         let [first, second] = [addresses[1], addresses[0]];
-        assert_eq!(resolver.start_lookup(place), (vec![first, second], false));
+        assert_eq!(resolver.start_lookup(place), [first, second]);
         let found = resolver.finish_lookup(place, Ok(addresses)).unwrap();
         assert_eq!(found, [first, second], "the one that was reached stays the first");
     }

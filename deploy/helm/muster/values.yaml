@@ -78,7 +78,6 @@ service:
   # With NodePort, these are also the node ports.
   ports:
     api: 31650
-    metrics: 31656
     login: 31657
     identity: 31658
   annotations: {}
@@ -120,8 +119,6 @@ sharedPort:
       api: 0
       login: 0
       identity: 0
-      # Probes and metrics.
-      metrics: 0
     nodePorts:
       http: 30080
       https: 30443
@@ -147,7 +144,8 @@ ingress:
   host: ""
   annotations: {}
   tls:
-    enabled: false
+    # Default: true, except with the values of Pachyderm's chart. With false, passwords and tokens travel in plaintext.
+    enabled: null
     secretName: ""
   # Without sharedPort, also route /console and /api. Both need auth, so license.key.
   webConsole: false
@@ -328,7 +326,7 @@ restore:
   lostDataKey: false
 
 # Further settings of `muster serve`, such as `log-level: debug`. They take precedence. The grace period of the pods
-# follows shutdown-wait, which is 2m with several regions.
+# follows shutdown-wait, which is 2m.
 settings: {}
 
 # The volume of each replica. It cannot be changed later, and is kept when the release is uninstalled.
@@ -339,25 +337,21 @@ persistence:
   annotations: {}
 
 upgrade:
-  # Keep helm rollback possible after an upgrade, until you run `muster upgrade finalize`. Recommended.
-  # Turning this off finalizes a pending upgrade.
+  # Keep helm rollback possible after an upgrade until you run `muster upgrade finalize`. Otherwise a healthy group
+  # finalizes after three days, or after settings.finalize-after.
   deferFinalization: false
   # Before an upgrade or rollback, check the new values and the group's health, and make pod 0 the leader.
   check: true
   # Upgrade although that check names connectors, accounts or clients that the new release would refuse.
   acceptLockouts: false
   # Keep a stopped rollout from spreading to the other pods on Kubernetes 1.37 and later. Recommended.
-  # It installs a ValidatingAdmissionPolicy, which needs cluster-wide rights.
+  # It installs a ValidatingAdmissionPolicy, which needs cluster-wide rights, and which Helm never removes.
   guard: false
   # How long that check waits for a healthy group. Replicas that do not respond can add a few minutes.
   # Default: 1m; with several regions 4m, because it also waits for their rollouts.
   timeout: null
   # Only pods with this ordinal or a higher one are updated.
   partition: 0
-  # A pause after a pod is ready, before the next one is updated. Without it, two restarted pods may not yet find each
-  # other in the DNS when the third one stops. Kubernetes 1.33 and earlier ignore it. From 1.37, an upgrade stops all
-  # pods together that have been ready for less than this time, so the check waits for them.
-  minReadySeconds: 10
 
 podDisruptionBudget:
   enabled: true

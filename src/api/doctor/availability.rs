@@ -327,6 +327,7 @@ mod tests {
             current_level: 6,
             target_level: 7,
             deferred_since: start.to_proto(),
+            finalizes_at: None,
             obstacles: Vec::new(),
         };
         let after_hours =

@@ -123,17 +123,10 @@ impl<'a> Turns<'a> {
     }
 
     fn check_quorum_without(&self, name: &str) -> Result<(), String> {
-        let voters = || self.group.replicas.iter().filter(|replica| replica.voter);
-        let quorum = voters().count() / 2 + 1;
-        let others = voters().filter(|voter| voter.name != name);
-        let (remaining, away): (Vec<_>, Vec<_>) =
-            others.partition(|voter| self.redundancy.counts(voter));
-        if remaining.len() < quorum {
-            return Err(format!(
-                "the quorum needs it while these voters are away: {}",
-                names(&away)
-            ));
-        }
+        let remaining = self.redundancy.check_stop(name).map_err(|away| {
+            format!("the quorum needs it while these voters are away: {}", names(&away))
+        })?;
+        let quorum = self.group.replicas.iter().filter(|replica| replica.voter).count() / 2 + 1;
 
         // A voter that is overtaken may run out of time, and then stops without a turn.
         let own = self.replica(name).filter(|own| self.redundancy.counts(own));

@@ -9,6 +9,7 @@ use muster_state::State;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 use muster_system::saturating_cast;
+use muster_text::case;
 use muster_views::audit::{is_read, matches_method};
 use tonic::{Request, Response, Status};
 
@@ -126,10 +127,9 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
     let is_hidden = request.hide_reads && record.refusal.is_empty() && is_read(&record.rpc);
     is_outcome
         && !is_hidden
-        && has(&record.principal, &request.principal)
-        && (request.match_parts
-            || request.principal.is_empty()
-            || record.principal == request.principal)
+        && (request.principal.is_empty()
+            || case::is_same(&record.principal, &request.principal)
+            || (request.match_parts && has(&record.principal, &request.principal)))
         && (request.request_id.is_empty() || record.request_id == request.request_id)
         && (request.rpc.is_empty() || matches_method(&record.rpc, &request.rpc.to_lowercase()))
         && has(&record.resource, &request.resource)

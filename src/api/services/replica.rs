@@ -285,10 +285,12 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         feature_level: info.feature_level,
         supported_feature_level: level::NEWEST,
         finalization_deferred_since: info.deferred_since,
+        finalizes_at: info.finalizes_at.and_then(LogTime::to_proto),
         node: info.node.name,
         is_pod: info.node.is_pod,
         uptime_ms: info.uptime.as_millis().try_into().ok(),
         ready_ms: Some(millis(info.ready_time)),
+        holds_rollout: info.rollout_obstacle.is_some(),
         pod_revision: info.node.pod_revision,
         stop_deadline: info.stop_deadline.and_then(LogTime::to_proto),
         timeouts: Some(RaftTimeouts {
@@ -473,6 +475,7 @@ fn contact(contact: Option<redundancy::Contact>) -> Contact {
         None => Contact::Unspecified,
         Some(redundancy::Contact::BothWays) => Contact::BothWays,
         Some(redundancy::Contact::OnlySmall) => Contact::OnlySmall,
+        Some(redundancy::Contact::OnlyEstablished) => Contact::OnlyEstablished,
         Some(redundancy::Contact::OnlyInbound) => Contact::OnlyInbound,
         Some(redundancy::Contact::Silent) => Contact::Silent,
     }

@@ -109,7 +109,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     let (server, document, mut plan) = command.input.plan(invocation).await?;
     command.input.print(&plan)?;
     if command.dry_run || plan.changes.is_empty() {
-        return require_known_clusters(&plan);
+        return require_full_effect(&plan);
     }
 
     if !command.yes
@@ -122,7 +122,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     }
 
     Box::pin(request::send_all(&server, &plan)).await?;
-    require_known_clusters(&plan)?;
+    require_full_effect(&plan)?;
     match command.input.remote.output {
         Format::Table => output::data("All changes are applied.\n"),
         Format::Json => Ok(()),
@@ -130,16 +130,14 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
 }
 
 /// An unknown cluster delays no other change, such as a revocation, but a pipeline must notice it.
-fn require_known_clusters(plan: &Plan) -> Result<(), Failure> {
-    let what = match plan.with_unknown_cluster {
-        0 => return Ok(()),
-        1 => "an entry is skipped, because its cluster is not registered".to_owned(),
-        count => format!("{count} entries are skipped, because their clusters are not registered"),
-    };
-    Err(Failure::new(what)
-        .cause("the other entries are not affected")
-        .hint("enroll the cluster and repeat the command, or correct the files")
-        .exit(Exit::Degraded))
+fn require_full_effect(plan: &Plan) -> Result<(), Failure> {
+    if plan.shortfalls.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::new("some entries have no effect; the others are not affected")
+        .exit(Exit::Degraded);
+    let failure = plan.shortfalls.iter().fold(failure, Failure::cause);
+    Err(failure.hint("correct the files, or enroll a missing cluster, and repeat the command"))
 }
 
 fn question(document: &Document, plan: &Plan) -> Option<&'static str> {
@@ -169,7 +167,7 @@ pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(
     let error = |failure: Failure| failure.exit(Exit::Usage);
     let (_, _, plan) = command.input.plan(invocation).await.map_err(error)?;
     command.input.print(&plan).map_err(error)?;
-    if plan.changes.is_empty() && plan.with_unknown_cluster == 0 {
+    if plan.changes.is_empty() && plan.shortfalls.is_empty() {
         Ok(())
     } else {
         Err(Failure::pachctl("the server differs from the files"))

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::document::{Document, Section};
-use super::kinds::{Context, Kind, Target, read_failure};
+use super::kinds::{Context, Kind, Policy, Target, read_failure};
 use super::problem::{EntryProblem, Problems, SourceLocation};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
@@ -17,6 +17,7 @@ use super::{dry_run, narrowing, restore};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::cluster::effects;
+use crate::cluster::no_match;
 use crate::output::Failure;
 
 #[derive(Debug, Default)]
@@ -24,8 +25,8 @@ pub(super) struct Plan {
     /// In the order of their execution.
     pub(super) changes: Vec<Change>,
     pub(super) skipped: Vec<Skipped>,
-    /// How many of the skipped entries name a cluster that does not exist.
-    pub(super) with_unknown_cluster: usize,
+    /// Why the files cannot take full effect. That delays no other change, but fails the command.
+    pub(super) shortfalls: Vec<String>,
     /// Empty with `--prune`, which deletes or skips these.
     pub(super) undeclared: Vec<Undeclared>,
     pub(super) unchanged: usize,
@@ -90,7 +91,7 @@ pub(super) enum Outcome {
     Change(Change),
     Skip(String),
     /// The entry is skipped for this reason, and the command fails after it has applied the others.
-    UnknownCluster(String),
+    Missed(String),
 }
 
 impl Change {
@@ -166,6 +167,14 @@ impl Plan {
         planner.section(document.clients.as_ref()).await?;
         let Planner { mut plan, mut problems, .. } = planner;
 
+        if let Some(Section(entries)) = &document.policies {
+            let ids = entries.values().flat_map(|(policy, _)| policy.clusters.iter().flatten());
+            let ids = Vec::from_iter(ids.cloned().collect::<BTreeSet<_>>());
+            plan.shortfalls.extend(Box::pin(no_match::unknown_ids(server, &ids)).await);
+        } else if prunes {
+            plan.skipped.extend(Box::pin(policies_of_other_files(server)).await);
+        }
+
         // A replacement exists before its predecessor is deleted.
         plan.changes.sort_by_key(|change| (change.is_last, change.action == Action::Delete));
         plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
@@ -193,8 +202,8 @@ impl Plan {
         let name = name.to_owned();
         match outcome {
             Outcome::Skip(reason) => self.skipped.push(Skipped { kind, name, reason }),
-            Outcome::UnknownCluster(reason) => {
-                self.with_unknown_cluster += 1;
+            Outcome::Missed(reason) => {
+                self.shortfalls.push(format!("{kind} {name}: {reason}"));
                 self.skipped.push(Skipped { kind, name, reason });
             }
             Outcome::Change(change) if change.fields.is_empty() && action != Action::Delete => {
@@ -203,6 +212,16 @@ impl Plan {
             Outcome::Change(change) => self.changes.push(Change { kind, name, action, ..change }),
         }
     }
+}
+
+/// The last file with policies may have been deleted. Or they belong to another pipeline, so they stay.
+async fn policies_of_other_files(server: &Server) -> Vec<Skipped> {
+    let declared =
+        Policy::list(server).await.unwrap_or_default().into_iter().filter(|(_, it)| it.declared);
+    let reason = "a file has declared it, but these files have no section `policies`: add `policies: {}` to delete it";
+    declared
+        .map(|(name, _)| Skipped { kind: Policy::NOUN, name, reason: reason.to_owned() })
+        .collect()
 }
 
 struct Planner<'a> {

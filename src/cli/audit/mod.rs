@@ -9,18 +9,20 @@ use muster_proto::v1::{
     AuditOutcome, AuditRecord, ExportAuditRequest, ListAuditRequest, ListAuditResponse,
 };
 use muster_replica::audit::AuditLine;
+use muster_state::audit::ANONYMOUS;
 use muster_views::audit::{csv_header, csv_line, gap_of_list};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use serde::Serialize;
 
 use self::export_stream::ExportStream;
-use super::output::{self, Failure};
+use super::output::{self, Exit, Failure};
 use crate::access::review::ReviewFormat;
 use crate::arguments::listing::{Headers, table_rows};
 use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Remote, request_failure};
+use crate::cluster::no_match;
 use crate::format::go_format;
 use crate::format::table::Table;
 
@@ -48,9 +50,12 @@ pub(crate) struct List {
     #[arg(long, default_value = "", hide_default_value = true)]
     rpc: String,
     /// Only resources whose name contains this text, such as `cluster:payroll`.
-    #[arg(long, visible_alias = "cluster", default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true)]
     resource: String,
-    /// Match `--principal` as a substring, and ignore case in `--principal` and `--resource`.
+    /// Only resources whose name contains the ID of this cluster.
+    #[arg(long, value_name = "ID", conflicts_with = "resource")]
+    cluster: Option<String>,
+    /// Match `--principal` as a substring, and ignore case in `--resource`.
     #[arg(long)]
     match_parts: bool,
     /// Only the request with this ID.
@@ -112,6 +117,17 @@ pub(crate) async fn run(command: Audit, invocation: &Invocation) -> Result<(), F
 
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let is_principal = self.principal.contains([':', '@'])
+            || ["", ANONYMOUS].contains(&self.principal.as_str());
+        if !is_principal && !self.match_parts {
+            return Err(Failure::new(format!(
+                "no record can have the principal {:?}",
+                self.principal
+            ))
+            .hint("give an e-mail address or robot:NAME, or add --match-parts")
+            .exit(Exit::Usage));
+        }
+
         let server = self.connection.connect(invocation).await?;
         let limit = match self.limit {
             None if self.since.is_none() && self.output != ReviewFormat::Csv => LIMIT_DEFAULT,
@@ -148,6 +164,7 @@ impl List {
         })?;
 
         if records.is_empty() {
+            no_match::require_known_ids(&server, self.cluster.as_slice()).await?;
             note_empty_period("record", period);
         }
         if let Some(gap) = gap_of_list(&last, period.start, &|it| period.zone.describe(it.seconds))
@@ -172,7 +189,7 @@ impl List {
             hide_reads: self.hide_reads,
             rpc: self.rpc.clone(),
             match_parts: self.match_parts,
-            resource: self.resource.clone(),
+            resource: self.cluster.as_ref().unwrap_or(&self.resource).clone(),
             request_id: self.request_id.clone(),
             outcome: outcome.into(),
             since: period.start,

@@ -46,17 +46,26 @@ impl OtherVoters {
         let all = self.working + self.missing.len() + 1;
         all == 1 || self.working > all / 2
     }
+
+    fn obstacle(&self) -> Option<String> {
+        if self.suffice() {
+            return None;
+        }
+        if self.missing.is_empty() {
+            return Some("a group of two voters needs both for a quorum".to_owned());
+        }
+        Some(format!("no working voter answers at {}", self.missing.join(", ")))
+    }
 }
 
 impl LocalReplica {
     pub(super) fn of(settings: &Table) -> LocalReplica {
-        let listener = |name, port| {
-            let address = settings::text(settings, name).parse();
-            health::reachable(address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], port))))
-        };
+        let listener = |name| settings::text(settings, name).parse::<SocketAddr>().ok();
+        let api = listener("grpc-listen").unwrap_or(SocketAddr::from(([0, 0, 0, 0], API_PORT)));
+        let ops = listener("ops-listen").unwrap_or(SocketAddr::new(api.ip(), OPS_PORT));
         LocalReplica {
-            ops: listener("ops-listen", OPS_PORT),
-            api: listener("grpc-listen", API_PORT),
+            ops: health::reachable(ops),
+            api: health::reachable(api),
             scheme: if settings.contains_key("tls-cert") { "grpcs" } else { "grpc" },
         }
     }
@@ -126,16 +135,7 @@ impl LocalReplica {
         let deadline = Instant::now() + WAIT_MAX;
         let mut has_explained = false;
         loop {
-            let others = self.other_voters().await;
-            if others.suffice() {
-                return Ok(());
-            }
-
-            let reason = if others.missing.is_empty() {
-                "a group of two voters needs both for a quorum".to_owned()
-            } else {
-                format!("no working voter answers at {}", others.missing.join(", "))
-            };
+            let Some(reason) = self.stop_obstacle().await else { return Ok(()) };
             if Instant::now() >= deadline {
                 return Err(Failure::new(
                     "nothing was installed, because a restart would stop the group",
@@ -147,6 +147,16 @@ impl LocalReplica {
                 output::write_stderr_line(&format!("waiting, because {reason}"));
             }
             sleep(PAUSE).await;
+        }
+    }
+
+    /// The replica decides that, by the same rule as a pod that stops.
+    async fn stop_obstacle(&self) -> Option<String> {
+        match health::probe(self.ops, "/quorumz", PROBE_TIMEOUT).await {
+            Ok(ProbeResult::Passed(_)) => None,
+            Ok(ProbeResult::Failed(reason)) => Some(reason.trim().to_owned()),
+            // The previous release lacks this probe, and tells its links only to a caller with a token.
+            Ok(ProbeResult::NoReplica) | Err(_) => self.other_voters().await.obstacle(),
         }
     }
 

@@ -27,6 +27,7 @@ use crate::cluster::change::Mode;
 use crate::cluster::scope::ScopeFlags;
 use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::{effects, fleet_failure, no_match, sample};
+use crate::output::Exit;
 use crate::output::{self, Failure};
 
 /// Grant roles in managed clusters.
@@ -172,6 +173,14 @@ impl Create {
         let all = definitions(&server).await.unwrap_or_default();
         let stored =
             all.iter().filter_map(|status| status.policy.as_ref()).find(|it| it.name == name);
+        require_registered(&server, stored, &policy, force).await?;
+        if stored.is_some_and(|stored| stored.end.is_some()) && policy.end.is_none() {
+            return Err(Failure::new(format!(
+                "this would make the temporary policy {name} permanent"
+            ))
+            .hint("add --for or --until, or use muster policy update --permanent")
+            .exit(Exit::Usage));
+        }
         let dropped = stored.map(|stored| dropped_settings(stored, &policy)).unwrap_or_default();
         if !dropped.is_empty() {
             // The question follows with the plan.
@@ -230,6 +239,7 @@ impl Update {
         if self.no_take_over {
             policy.take_over = false;
         }
+        require_registered(&server, Some(stored), &policy, force).await?;
         no_match::warn_of_selector(&server, &policy.selector).await;
         let request = SetPolicyRequest {
             policy: Some(policy),
@@ -238,6 +248,24 @@ impl Update {
             ..<_>::default()
         };
         change(&server, name, Some(&request), &self.options).await
+    }
+}
+
+/// A mistyped ID grants nothing, and in the place of the right one it withdraws the roles.
+async fn require_registered(
+    server: &Server,
+    old: Option<&AccessPolicy>,
+    new: &AccessPolicy,
+    force: bool,
+) -> Result<(), Failure> {
+    let known = old.map(|old| ClusterChoice::of(&old.selector).ids).unwrap_or_default();
+    let mut added = ClusterChoice::of(&new.selector).ids;
+    added.retain(|id| !force && !known.contains(id));
+    match no_match::unknown_ids(server, &added).await.pop() {
+        Some(problem) => {
+            Err(Failure::new(problem).hint("if you enroll it later, add --force").exit(Exit::Usage))
+        }
+        None => Ok(()),
     }
 }
 

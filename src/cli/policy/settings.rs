@@ -67,7 +67,8 @@ pub(super) struct Settings {
     /// A note for other administrators.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Accept a principal that is evidently a mistake, such as a known address in another case.
+    /// Accept a cluster that is not registered, or a principal that is evidently a mistake, such as a known
+    /// address in another case.
     #[arg(long)]
     pub(super) force: bool,
 }

@@ -11,7 +11,8 @@ use crate::output::{self, Failure};
 
 /// Turn on the features of the new release. You cannot roll the upgrade back afterwards.
 ///
-/// This is only needed if the replicas run with --defer-finalization.
+/// Without this command, a healthy group does that after --finalize-after, by default three days, unless
+/// a replica runs with --defer-finalization.
 #[derive(Debug, Args)]
 pub(crate) struct Finalize {
     /// Do not ask for confirmation.

@@ -73,10 +73,6 @@ pub(crate) struct Prepare {
     /// The lowest ordinal that the update replaces.
     #[arg(long, env = "MUSTER_UPGRADE_PARTITION", value_name = "ORDINAL", default_value_t = 0)]
     partition: u32,
-    /// The `minReadySeconds` of the `StatefulSet`. With it, the check waits until Kubernetes counts the ready
-    /// pods as available.
-    #[arg(long, env = "MUSTER_UPGRADE_MIN_READY_SECONDS", value_name = "SECONDS")]
-    min_ready_seconds: Option<u32>,
     /// First check the settings in this command's environment, as `muster serve --check-values` does.
     #[arg(long, env = "MUSTER_UPGRADE_CHECK_VALUES")]
     check_values: bool,
@@ -149,10 +145,7 @@ impl Prepare {
             tokio::time::sleep(RETRY_DELAY).await;
         };
         lead_with_last_pod(&check, &server, &group).await?;
-        if let Some(seconds) = self.min_ready_seconds {
-            let min_ready = Duration::from_secs(seconds.into());
-            tokio::time::sleep(check.time_until_available(&group, min_ready)).await;
-        }
+        tokio::time::sleep(check.time_until_available(&group)).await;
         if !self.has_guard {
             output::data(REVERT_AT_ONCE)?;
         }

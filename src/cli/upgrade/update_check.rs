@@ -64,7 +64,7 @@ impl UpdateCheck {
             }
         }
 
-        let excused = first.filter(|pod| !is_ready(pod)).map(|pod| pod.name.as_str());
+        let excused = first.filter(|pod| stops_rollout(pod)).map(|pod| pod.name.as_str());
         let mut found = obstacles(&with_refusals_ignored(group, |name| self.is_own(name)), excused);
         found.extend(
             self.other_holder(group).map(|holder| format!("{holder} holds the restart lease")),
@@ -94,12 +94,12 @@ impl UpdateCheck {
 
     /// How long until Kubernetes counts all ready pods as available. From 1.37, it would otherwise stop
     /// them together.
-    pub fn time_until_available(&self, group: &GroupStatus, min_ready: Duration) -> Duration {
+    pub fn time_until_available(&self, group: &GroupStatus) -> Duration {
         let ready = self.pods(group).filter(|pod| is_ready(pod));
         let Some(shortest) = ready.filter_map(|pod| pod.status.as_ref()?.ready_ms).min() else {
             return Duration::ZERO;
         };
-        (min_ready + PROBE_DELAY).saturating_sub(Duration::from_millis(shortest))
+        PROBE_DELAY.saturating_sub(Duration::from_millis(shortest))
     }
 
     /// Whether this release has an unavailable pod, no other release needs to go first, and the quorum
@@ -109,9 +109,9 @@ impl UpdateCheck {
         let redundancy = Redundancy::of(group);
         let unavailable =
             group.replicas.iter().filter(|it| unavailability(it, &redundancy, &leader).is_some());
-        // A rollout does not stop at a ready pod, such as one with a broken link to a peer.
+        // A rollout does not stop at a pod whose link to a peer has broken after its start.
         let (own, foreign): (Vec<_>, Vec<_>) =
-            unavailable.partition(|it| self.is_own(&it.name) && !is_ready(it));
+            unavailable.partition(|it| self.is_own(&it.name) && stops_rollout(it));
 
         // The pod of another release may be broken by the very values of this update, while this release's
         // pod is only evicted. That is impossible if the unfinished rollout is its own.
@@ -119,10 +119,7 @@ impl UpdateCheck {
         let is_only_fault =
             foreign.is_empty() && self.other_holder(group).is_none() && group.change.is_empty();
 
-        let voters = || group.replicas.iter().filter(|replica| replica.voter);
-        let remaining = voters()
-            .filter(|it| first.is_none_or(|first| first.name != it.name) && redundancy.counts(it));
-        let keeps_quorum = remaining.count() > voters().count() / 2;
+        let keeps_quorum = redundancy.check_stop(first.map_or("", |pod| &pod.name)).is_ok();
 
         !own.is_empty() && (is_own_rollout || is_only_fault) && keeps_quorum
     }
@@ -153,6 +150,11 @@ impl UpdateCheck {
 
 fn is_ready(pod: &Report) -> bool {
     pod.status.as_ref().is_some_and(|status| !status.unready && !status.draining)
+}
+
+/// Whether the pod fails its readiness probe, which is stricter after a start.
+fn stops_rollout(pod: &Report) -> bool {
+    !is_ready(pod) || pod.status.as_ref().is_some_and(|status| status.holds_rollout)
 }
 
 /// A pod that is only stopping or looking for its leader is not broken.
@@ -208,18 +210,21 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_link_of_the_highest_pod_prevents_the_update() {
+    fn a_broken_link_prevents_the_update_unless_it_has_stopped_the_rollout() {
         let mut replicas = ["m-0", "m-1", "m-2"].map(|name| report(name, Some("m-0")));
         for (at, peer) in [(1, "m-2"), (2, "m-1")] {
             let contact = Contact::Silent.into();
             let member = MemberStatus { id: peer.to_owned(), contact, ..MemberStatus::default() };
             replicas[at].status.as_mut().unwrap().members = vec![member];
         }
-        let Verdict::Wait(found) = UpdateCheck::new("m", None).judge(&group(replicas.into()), true)
-        else {
+        let mut group = group(replicas.into());
+        let Verdict::Wait(found) = UpdateCheck::new("m", None).judge(&group, true) else {
             panic!("the update may start");
         };
         assert!(found[0].starts_with("m-1 and m-2 cannot exchange"), "{found:?}");
+
+        group.replicas[2].status.as_mut().unwrap().holds_rollout = true;
+        assert_eq!(UpdateCheck::new("m", None).judge(&group, true), Verdict::MayStart);
     }
 
     #[test]
@@ -244,9 +249,8 @@ mod tests {
         for (pod, seconds) in group.replicas.iter_mut().zip([0, 4, 60, 0, 0]) {
             pod.status.as_mut().unwrap().ready_ms = Some(seconds * 1000);
         }
-        let wait =
-            UpdateCheck::new("eu", None).time_until_available(&group, Duration::from_secs(10));
-        assert_eq!(wait, Duration::from_secs(11));
+        let wait = UpdateCheck::new("eu", None).time_until_available(&group);
+        assert_eq!(wait, Duration::from_secs(1));
     }
 
     #[test]

@@ -34,6 +34,7 @@ use super::{CompatVersion, ConfigError, values};
 /// The default port for login callbacks, as in Pachyderm's Helm chart.
 const LOGIN_PORT: u16 = 31657;
 const IDENTITY_PORT: u16 = 31658;
+const OPS_PORT: u16 = 31656;
 
 /// With a shorter grace, the replicas could not tell a new leader from an outage.
 const HEARTBEAT_GRACE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
@@ -112,7 +113,7 @@ impl Check<'_> {
 
         let data = self.required(setting::DATA);
         let grpc_listen = self.read(setting::GRPC_LISTEN, values::socket);
-        let ops_listen = self.read(setting::OPS_LISTEN, values::socket);
+        let ops_listen = self.listen_address(grpc_listen, setting::OPS_LISTEN, OPS_PORT);
         let login_listen = self.listen_address(grpc_listen, setting::LOGIN_LISTEN, LOGIN_PORT);
         let identity_listen =
             self.listen_address(grpc_listen, setting::IDENTITY_LISTEN, IDENTITY_PORT);
@@ -157,6 +158,7 @@ impl Check<'_> {
         let token_sweep = self.read(setting::TOKEN_SWEEP, values::parse_duration);
         let rate_rules = self.rate_rules();
         let address_rules = self.address_rules();
+        let finalize_after = self.read(setting::FINALIZE_AFTER, values::parse_duration);
         let shutdown_wait = self.read(setting::SHUTDOWN_WAIT, values::parse_duration);
         let drain_delay = self.read(setting::DRAIN_DELAY, values::parse_duration);
         let drain_timeout = self.read(setting::DRAIN_TIMEOUT, values::parse_duration);
@@ -188,6 +190,7 @@ impl Check<'_> {
             allow_mock_connectors: self.switch(setting::ALLOW_MOCK_CONNECTORS),
             insecure: self.switch(setting::INSECURE),
             defer_finalization: self.switch(setting::DEFER_FINALIZATION),
+            finalize_after: finalize_after?,
             notify_root_token: self.switch(setting::NOTIFY_ROOT_TOKEN),
             drill: self.switch(setting::DRILL),
             pod_uid: self.text(setting::POD_UID),
@@ -196,7 +199,7 @@ impl Check<'_> {
             new_issuer: self.text(setting::NEW_ISSUER),
             connector_check_interval: connector_check_interval?,
             sso_lifetime: sso_lifetime?,
-            ops_listen: ops_listen?,
+            ops_listen: ops_listen?.address,
             peer_listen: peer_listen?,
             initial_cluster,
             peer_address,

@@ -41,6 +41,7 @@ fn login_callbacks_use_the_host_of_the_api_by_default() {
     assert_eq!(config.login_listen.address.to_string(), "127.0.0.1:31657");
     assert!(config.login_listen.is_default);
     assert_eq!(config.identity_listen.address.to_string(), "127.0.0.1:31658");
+    assert_eq!(config.ops_listen.to_string(), "127.0.0.1:31656");
     let said = [("data", "/d"), ("grpc-listen", "127.0.0.1:1"), ("login-listen", "0.0.0.0:2")];
     let error = check(&said).unwrap_err().to_string();
     assert!(error.contains("login-listen"), "{error}");

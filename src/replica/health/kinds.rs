@@ -202,7 +202,7 @@ kinds! {
         remedy: "If the clocks are right, run muster replica configure --accept-clock.",
         concern: Replica, command: "muster replica describe", runbook: "Accept the clocks",
     }
-    /// Two voters are running, but cannot exchange messages. Only the leader reports this, with one incident
+    /// A voter and another replica run, but their link fails. Only the leader reports this, with one incident
     /// for each pair of regions, or of replicas within a region.
     BrokenLink = "broken_link" {
         scope: Summarized, alarm: GroupRisk, readiness: Ready, impairment: NONE,

@@ -1,4 +1,5 @@
-//! Broken links between voters, as problems of the group.
+//! Broken links as problems of the group. Any voter may become the leader, so only the links between two
+//! observers do not matter.
 //!
 //! Each health update has its sender's row of the [`LinkTable`]. The leader hears the most replicas, so
 //! it reports the problems. All links between the same two regions are one problem, because they usually
@@ -23,6 +24,8 @@ pub struct ContactReport {
     only_small: Vec<u64>,
     #[prost(fixed64, repeated, tag = "4")]
     unjudged: Vec<u64>,
+    #[prost(fixed64, repeated, tag = "5")]
+    only_established: Vec<u64>,
 }
 
 impl ContactReport {
@@ -34,6 +37,7 @@ impl ContactReport {
                 Some(Contact::Silent) => report.silent.push(id),
                 Some(Contact::OnlyInbound) => report.only_inbound.push(id),
                 Some(Contact::OnlySmall) => report.only_small.push(id),
+                Some(Contact::OnlyEstablished) => report.only_established.push(id),
                 None => report.unjudged.push(id),
             }
         }
@@ -45,6 +49,7 @@ impl ContactReport {
             (&self.silent, Some(Contact::Silent)),
             (&self.only_inbound, Some(Contact::OnlyInbound)),
             (&self.only_small, Some(Contact::OnlySmall)),
+            (&self.only_established, Some(Contact::OnlyEstablished)),
             (&self.unjudged, None),
         ];
         let listed = lists.into_iter().find(|(peers, _)| peers.contains(&id));
@@ -53,7 +58,7 @@ impl ContactReport {
 }
 
 /// One end of a link.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct LinkEnd<'a> {
     pub name: &'a str,
     pub peer_address: &'a str,
@@ -70,6 +75,10 @@ pub fn describe(fault: LinkFault, from: LinkEnd<'_>, to: LinkEnd<'_>) -> String 
         ),
         LinkFault::OneWay => format!(
             "messages from {from} do not reach {to}: check the network from {from} to {to_address}"
+        ),
+        LinkFault::NewConnections => format!(
+            "{from} cannot open new connections to {to}, although the established ones work: check the \
+             firewall from {from} to {to_address}"
         ),
         LinkFault::LargeMessages => format!(
             "large messages from {from} do not reach {to}, although small ones do: check the MTU of \
@@ -91,15 +100,17 @@ pub fn problems(members: &[MemberHealth], leader: ReplicaId) -> Vec<HealthProble
     if mutant!(LinksUnreported) {
         return Vec::new();
     }
-    let voters: BTreeMap<ReplicaId, &MemberHealth> =
-        members.iter().filter(|it| it.is_voter).map(|it| (it.id, it)).collect();
-    let ids: Vec<ReplicaId> = voters.keys().copied().collect();
+    let by_id: BTreeMap<ReplicaId, &MemberHealth> = members.iter().map(|it| (it.id, it)).collect();
+    let ids: Vec<ReplicaId> = by_id.keys().copied().collect();
 
     let mut texts_by_cut = BTreeMap::<String, Vec<String>>::new();
     for link in table(members).broken_links(leader, &ids) {
-        let (Some(from), Some(to)) = (voters.get(&link.from), voters.get(&link.to)) else {
+        let (Some(from), Some(to)) = (by_id.get(&link.from), by_id.get(&link.to)) else {
             continue;
         };
+        if !has_voter(from, to) {
+            continue;
+        }
         // A replica that stops closes its connections on purpose.
         if from.has_kind(ProblemKind::Draining) || to.has_kind(ProblemKind::Draining) {
             continue;
@@ -117,13 +128,18 @@ pub(super) fn unproven_subjects(members: &[MemberHealth]) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let table = table(members);
-    let voters: Vec<&MemberHealth> = members.iter().filter(|it| it.is_voter).collect();
+    let members: Vec<&MemberHealth> = members.iter().collect();
     // It takes both ends, because only the sender knows whether its large messages arrive.
     let is_proven = |one: &MemberHealth, other: &MemberHealth| {
         one.has_reported && other.has_reported && table.link(one.id, other.id) == Link::Works
     };
-    let unproven = pairs(&voters).filter(|(one, other)| !is_proven(one, other));
+    let unproven =
+        pairs(&members).filter(|(one, other)| has_voter(one, other) && !is_proven(one, other));
     unproven.map(|(one, other)| problem(&cut_name(one, other), &[]).subject(None)).collect()
+}
+
+fn has_voter(one: &MemberHealth, other: &MemberHealth) -> bool {
+    one.is_voter || other.is_voter
 }
 
 /// Such as `regions ap and eu`, or `replicas b and c` within one region.
@@ -144,4 +160,33 @@ fn problem(cut: &str, texts: &[String]) -> HealthProblem {
         0 | 1 => first.clone(),
         count => format!("{count} links between the {cut} are broken; for example, {first}"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The problems of the voters 0 to 2 and the observers 3 and 4, if one link is cut.
+    fn cuts(ends: [u64; 2]) -> Vec<String> {
+        let member = |id: u64| {
+            let contact = |peer: u64| {
+                let is_cut = [id, peer] == ends || [peer, id] == ends;
+                (ReplicaId(peer), Some(if is_cut { Contact::Silent } else { Contact::BothWays }))
+            };
+            MemberHealth {
+                id: ReplicaId(id),
+                is_voter: id < 3,
+                contacts: Some(ContactReport::new((0..5).map(contact))),
+                ..MemberHealth::voter(&format!("r{id}"), &[])
+            }
+        };
+        let members: Vec<MemberHealth> = (0..5).map(member).collect();
+        problems(&members, ReplicaId(0)).into_iter().map(|problem| problem.object).collect()
+    }
+
+    #[test]
+    fn an_observer_needs_links_to_all_voters_but_not_to_other_observers() {
+        assert_eq!(cuts([1, 3]), ["replicas r1 and r3"]);
+        assert_eq!(cuts([3, 4]), Vec::<String>::new());
+    }
 }

@@ -30,6 +30,7 @@ mod readiness;
 pub mod redundancy;
 #[cfg(test)]
 mod reference;
+mod restarts;
 mod rule;
 mod settings;
 mod states;
@@ -42,7 +43,6 @@ use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::group::{Group, GroupStatus};
-use muster_cluster::links::Contact;
 use muster_cluster::types::{ReplicaId, Timestamp};
 use muster_log::IncidentKind;
 use parking_lot::Mutex;
@@ -62,7 +62,6 @@ pub use self::member::{MemberHealth, SharedSettings, StateDigest};
 pub use self::problem::{HealthProblem, RecordedProblem};
 pub use self::public_address::{FailingRoute, PublicAddress};
 pub use self::reachability::{EndpointStatus, Reachability};
-use self::redundancy::Voter;
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
@@ -110,6 +109,8 @@ pub(crate) struct HealthResults {
     has_better_peers: AtomicBool,
     is_outdone: AtomicBool,
     last_unready: Mutex<Option<Instant>>,
+    /// Since its start, this replica has once been ready, with proven links to the running voters.
+    has_counted: AtomicBool,
     is_clock_outlier: AtomicBool,
     public_address: Mutex<PublicAddress>,
     bundle: Mutex<String>,
@@ -324,30 +325,6 @@ impl Replica {
         };
         let contacts = status.members.iter().map(|it| (it.member.id, it.contact));
         own.with_report(self.known_problems(), ContactReport::new(contacts))
-    }
-
-    /// How many further voters can fail without a loss of the quorum. Only the leader knows that without
-    /// asking its peers.
-    pub fn failure_tolerance(&self) -> Option<usize> {
-        let status = self.group.status();
-        if status.leader != Some(status.me) {
-            return None;
-        }
-
-        let own = self.own_health(&status);
-        let mut members = self.peers();
-        members.push(own.clone());
-        let voter = |member: &MemberHealth| Voter {
-            id: member.id,
-            responds: own.contact_with(member.id).is_some_and(Contact::responds),
-            leader: status.leader,
-            problems: member.problems.iter().map(|problem| problem.kind).collect(),
-        };
-        let voters: Vec<_> = members.iter().filter(|member| member.is_voter).map(voter).collect();
-
-        let shortfalls = redundancy::shortfalls(&voters, status.leader, &links::table(&members));
-        let counted = voters.len() - shortfalls.len();
-        Some(counted.saturating_sub(voters.len() / 2 + 1))
     }
 
     /// Tells the peers that this replica stops on purpose. Its timers send no further health update.

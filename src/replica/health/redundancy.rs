@@ -1,7 +1,8 @@
 //! The one rule for which voters count towards the redundancy of the group.
 //!
-//! The status, the console, the metric of the failure tolerance, the upgrade check and a stopping voter
-//! all ask [`shortfalls`]. They differ only in where they get their evidence.
+//! The status, the console, the metric of the failure tolerance and `muster upgrade run` ask [`shortfalls`].
+//! A stopping voter, the upgrade check and `muster install` ask it through [`check_stop`]. They differ only
+//! in where they get their evidence. [`start_shortfall`] is its stricter form for a voter that has just started.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,8 @@ pub struct Voter<Id> {
     pub responds: bool,
     pub leader: Option<Id>,
     pub problems: Vec<ProblemKind>,
+    /// It has not counted since its start.
+    pub is_new: bool,
 }
 
 /// Why a voter does not count.
@@ -53,7 +56,8 @@ pub fn shortfalls<Id: Copy + Ord>(
     }
 
     // A broken link between followers does no harm until the leader fails.
-    while let Some((id, link)) = worst_connected(&followers, links) {
+    let is_new = |id: Id| voters.iter().any(|voter| voter.id == id && voter.is_new);
+    while let Some((id, link)) = worst_connected(&followers, is_new, links) {
         followers.retain(|follower| *follower != id);
         found.insert(id, Shortfall::BrokenLink(link));
     }
@@ -66,6 +70,53 @@ pub fn shortfalls<Id: Copy + Ord>(
         }
     }
     found
+}
+
+/// Whether the quorum survives the stop of a voter. Returns the other voters that count, or fails with
+/// those that do not. The links of the stopping voter do not matter.
+pub fn check_stop<Id: Copy + Ord>(
+    stopping: Id,
+    voters: &[Voter<Id>],
+    leader: Option<Id>,
+    links: &LinkTable<Id>,
+) -> Result<Vec<Id>, BTreeMap<Id, Shortfall<Id>>> {
+    let others: Vec<Voter<Id>> = voters.iter().filter(|it| it.id != stopping).cloned().collect();
+    let away = shortfalls(&others, leader, links);
+    let remaining: Vec<Id> =
+        others.iter().map(|it| it.id).filter(|id| !away.contains_key(id)).collect();
+    if remaining.len() > voters.len() / 2 { Ok(remaining) } else { Err(away) }
+}
+
+/// Why a voter that has just started must not let a rollout go on. It needs a proven link to every running
+/// voter, because any of them may be the one that remains with it. `None` for other members.
+pub fn start_shortfall<Id: Copy + Ord>(
+    id: Id,
+    voters: &[Voter<Id>],
+    leader: Option<Id>,
+    links: &LinkTable<Id>,
+) -> Option<Shortfall<Id>> {
+    let own = voters.iter().find(|voter| voter.id == id)?;
+    if let Some(shortfall) = own_shortfall(own, leader, links) {
+        return Some(shortfall);
+    }
+    // So a cold start makes at least one pod ready, whichever links are broken.
+    if leader == Some(id) || mutant!(ReadyWithoutLinks) {
+        return None;
+    }
+    // Only the leader's row shows the running voters that this one does not hear.
+    if leader.and_then(|leader| links.contact(leader, id)).is_none() {
+        return Some(Shortfall::Unconfirmed);
+    }
+
+    let peers = voters.iter().filter(|it| it.id != id);
+    let mut running =
+        peers.filter(|it| it.responds && !it.problems.contains(&ProblemKind::Draining));
+    running.find_map(|peer| match links.link(id, peer.id) {
+        Link::Broken(link) => Some(Shortfall::BrokenLink(link)),
+        // The peer's row may be about the previous process.
+        Link::Works if links.contact(id, peer.id) == Some(Contact::BothWays) => None,
+        Link::Works | Link::Unknown => Some(Shortfall::Unconfirmed),
+    })
 }
 
 fn is_missed_by<Id: Copy + Ord>(observer: Id, peer: Id, links: &LinkTable<Id>) -> bool {
@@ -104,9 +155,10 @@ fn own_shortfall<Id: Copy + Ord>(
 }
 
 /// The follower with the most broken links to the others, and one of these links. Of the two ends of a
-/// link, that is the one that cannot be reached.
+/// link, that is the one that has just started, or else the one that cannot be reached.
 fn worst_connected<Id: Copy + Ord>(
     followers: &[Id],
+    is_new: impl Fn(Id) -> bool,
     links: &LinkTable<Id>,
 ) -> Option<(Id, BrokenLink<Id>)> {
     let broken_links_of = |id: Id| {
@@ -116,10 +168,10 @@ fn worst_connected<Id: Copy + Ord>(
         });
         broken.collect::<Vec<_>>()
     };
-    let (id, broken) = followers
-        .iter()
-        .map(|id| (*id, broken_links_of(*id)))
-        .max_by_key(|(id, broken)| (broken.len(), broken.iter().any(|link| link.to == *id), *id))?;
+    let (id, broken) =
+        followers.iter().map(|id| (*id, broken_links_of(*id))).max_by_key(|(id, broken)| {
+            (broken.len(), is_new(*id), broken.iter().any(|link| link.to == *id), *id)
+        })?;
     Some((id, *broken.first()?))
 }
 
@@ -129,7 +181,7 @@ mod tests {
 
     /// Voters that follow `a`.
     fn voters(ids: &str) -> Vec<Voter<char>> {
-        let voter = |id| Voter { id, responds: true, leader: Some('a'), problems: Vec::new() };
+        let voter = |id| Voter { id, responds: true, leader: Some('a'), ..Voter::default() };
         ids.chars().map(voter).collect()
     }
 
@@ -187,6 +239,38 @@ mod tests {
         ] {
             assert_eq!(describe(&voters("abc"), &links("abc", &[cut], old)), expected, "{cut}");
         }
+    }
+
+    #[test]
+    fn a_broken_link_counts_against_the_end_that_has_just_started() {
+        let mut all = voters("abc");
+        all[1].is_new = true;
+        assert_eq!(describe(&all, &links("abc", &["bc", "cb"], "")), "b: b<>c");
+    }
+
+    #[test]
+    fn either_end_of_a_broken_link_may_stop_but_not_the_voter_between_them() {
+        let links = links("abc", &["bc", "cb"], "");
+        let may_stop = |id| check_stop(id, &voters("abc"), Some('a'), &links).is_ok();
+        assert_eq!(['a', 'b', 'c'].map(may_stop), [false, true, true]);
+    }
+
+    #[test]
+    fn a_started_follower_needs_proven_links_to_all_running_voters() {
+        let passes = |id, voters: &[Voter<char>], cuts: &[&str], old| {
+            start_shortfall(id, voters, Some('a'), &links("abc", cuts, old)).is_none()
+        };
+        let mut all = voters("abc");
+        assert!(passes('b', &all, &[], ""));
+        assert!(!passes('b', &all, &[], "b"), "it has not judged its links");
+        assert!(!passes('b', &all, &[], "a"), "it lacks the leader's row");
+        assert!(!passes('b', &all, &["bc"], ""));
+        assert!(!passes('b', &all, &["cb"], ""));
+        assert!(passes('a', &all, &["ac", "ca"], ""), "the leader");
+        assert!(passes('d', &all, &["bc"], ""), "an observer");
+
+        all[2].responds = false;
+        assert!(passes('b', &all, &["ac", "ca", "bc", "cb"], ""), "`c` is down");
     }
 
     #[test]

@@ -32,8 +32,9 @@ pub struct HealthWatch {
     /// Since when most voters have served more than this replica.
     outdone_since: Option<Instant>,
     clock: ClockWatch,
-    /// The times without contact to the leader.
+    /// The times without contact to the leader, or with a lasting broken link.
     link: Episodes,
+    broken_link_since: Option<Instant>,
 }
 
 impl HealthWatch {
@@ -72,9 +73,12 @@ impl HealthWatch {
         replica.flags.health.is_clock_outlier.store(is_outlier, Ordering::Relaxed);
         self.judge_state(replica, &own, &members);
         self.judge_readiness(replica, &own, &members, delays, now);
+        // The result must not depend on whether anybody probes this replica.
+        let _reported_by_the_probe = replica.rollout_obstacle();
 
         let problems = self.recent.weigh(&own.problems, status.role, delays, now);
-        let link = self.weigh_link(&own, status.role, delays, now);
+        let has_broken_link = links::table(&members).has_broken_link(status.me);
+        let link = self.weigh_link(&own, has_broken_link, status.role, delays, now);
         replica.group.set_impairment([problems, link].into_iter().sum());
         replica.publish_health(own);
         members
@@ -140,12 +144,21 @@ impl HealthWatch {
     fn weigh_link(
         &mut self,
         own: &MemberHealth,
+        has_broken_link: bool,
         role: RaftRole,
         delays: Delays,
         now: Instant,
     ) -> Impairment {
+        if has_broken_link {
+            self.broken_link_since.get_or_insert(now);
+        } else {
+            self.broken_link_since = None;
+        }
+        let has_lasted =
+            self.broken_link_since.is_some_and(|since| now - since >= delays.leadership());
+
         let is_cut_off = own.has_kind(ProblemKind::Unheard) || own.has_kind(ProblemKind::NoLeader);
-        if is_cut_off && !own.has_kind(ProblemKind::Starting) {
+        if has_lasted || (is_cut_off && !own.has_kind(ProblemKind::Starting)) {
             self.link.note_present(now);
         } else {
             self.link.note_absent(now, delays);

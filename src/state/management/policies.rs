@@ -94,7 +94,7 @@ impl Policy {
             name, selector, principals, roles, project, description, take_over, ..
         } = self.definition.clone();
         let end = self.definition.end().and_then(LogTime::to_proto);
-        let declared = !self.definition.is_undeclared;
+        let declared = self.definition.is_declared;
         v1::AccessPolicy {
             name,
             selector,
@@ -373,7 +373,7 @@ fn checked_policy(
     if policy.definition.end().is_some() {
         state.require(Feature::ExpiringAccess)?;
     }
-    if policy.definition.is_undeclared {
+    if policy.definition.is_declared {
         state.require(Feature::DeclaredEntries)?;
     }
     Ok(policy)

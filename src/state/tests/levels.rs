@@ -396,7 +396,7 @@ fn a_robot_token_has_its_creator_from_level_12() {
 #[test]
 fn the_origin_of_policies_and_silences_is_stored_from_level_12() {
     for line in [
-        "policy p for=group:g roles=repoReader undeclared=yes as=root",
+        "policy p for=group:g roles=repoReader declared=yes as=root",
         "maintenance m selector=team:hr end=500 declared=yes as=root",
     ] {
         let refused = replica_after(11, SECURED).run_line(line);
@@ -409,7 +409,7 @@ fn the_origin_of_policies_and_silences_is_stored_from_level_12() {
         let policy = loaded.management().policies().get("p");
         let silence = loaded.monitoring().planned_silences().get("m");
         assert!(
-            policy.is_some_and(|it| it.definition.is_undeclared)
+            policy.is_some_and(|it| it.definition.is_declared)
                 || silence.is_some_and(|it| it.silence.is_declared)
         );
     }

@@ -44,8 +44,9 @@ pub fn confirmed_leader(group: &GroupStatus) -> Option<String> {
 
 /// The voters that respond to this replica, including itself.
 fn responding_voters(status: &ReplicaStatus) -> u32 {
-    let responds =
-        |it: &&MemberStatus| matches!(it.contact(), Contact::BothWays | Contact::OnlySmall);
+    let responds = |it: &&MemberStatus| {
+        matches!(it.contact(), Contact::BothWays | Contact::OnlySmall | Contact::OnlyEstablished)
+    };
     count(status.members.iter().filter(|member| member.voter).filter(responds))
 }
 

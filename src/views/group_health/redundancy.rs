@@ -6,7 +6,7 @@ use muster_proto::v1::{self, GroupStatus, MemberStatus, Report};
 use muster_replica::health::ProblemKind;
 use muster_replica::health::links::{self, LinkEnd};
 use muster_replica::health::redundancy::{
-    BrokenLink, Contact, Link, LinkFault, LinkTable, Shortfall, Voter, shortfalls,
+    BrokenLink, Contact, Link, LinkFault, LinkTable, Shortfall, Voter, check_stop, shortfalls,
 };
 
 use super::{leader_id, voters};
@@ -15,6 +15,7 @@ use super::{leader_id, voters};
 pub struct Redundancy<'a> {
     group: &'a GroupStatus,
     leader: Option<&'a str>,
+    voters: Vec<Voter<&'a str>>,
     links: LinkTable<&'a str>,
     shortfalls: BTreeMap<&'a str, Shortfall<&'a str>>,
 }
@@ -25,11 +26,26 @@ impl<'a> Redundancy<'a> {
         let links = link_table(group);
         let voters: Vec<_> = voters(group).map(evidence).collect();
         let shortfalls = shortfalls(&voters, leader, &links);
-        Redundancy { group, leader, links, shortfalls }
+        Redundancy { group, leader, voters, links, shortfalls }
     }
 
     pub fn counts(&self, replica: &Report) -> bool {
         replica.voter && !self.shortfalls.contains_key(replica.id.as_str())
+    }
+
+    /// Whether the quorum survives the stop of the replica with this name. Returns the other voters that
+    /// count, or fails with those that do not.
+    pub fn check_stop(&self, name: &str) -> Result<Vec<&'a Report>, Vec<&'a Report>> {
+        let stopping = voters(self.group).find(|voter| voter.name == name);
+        let id = stopping.map_or("", |voter| voter.id.as_str());
+        match check_stop(id, &self.voters, self.leader, &self.links) {
+            Ok(remaining) => {
+                Ok(voters(self.group).filter(|it| remaining.contains(&it.id.as_str())).collect())
+            }
+            Err(away) => {
+                Err(voters(self.group).filter(|it| away.contains_key(it.id.as_str())).collect())
+            }
+        }
     }
 
     /// Why a voter does not count. `None` if it does, and for other members.
@@ -59,12 +75,14 @@ impl<'a> Redundancy<'a> {
         self.leader.is_some_and(|leader| self.links.members_lost_by(&replica.id, leader) == 0)
     }
 
-    /// The broken links between voters, and those between the leader and any member.
+    /// The broken links of which at least one end votes.
     pub(super) fn broken_links(&self) -> Vec<String> {
         let Some(leader) = self.leader else { return Vec::new() };
 
-        let voters: Vec<&str> = voters(self.group).map(|voter| voter.id.as_str()).collect();
-        let mut links = self.links.broken_links(leader, &voters);
+        let members: Vec<&str> = self.group.replicas.iter().map(|it| it.id.as_str()).collect();
+        let is_voter = |id: &str| self.report(id).is_some_and(|member| member.voter);
+        let mut links = self.links.broken_links(leader, &members);
+        links.retain(|link| is_voter(link.from) || is_voter(link.to));
         for member in &self.group.replicas {
             if let Link::Broken(link) = self.links.link(leader, &member.id)
                 && !links.contains(&link)
@@ -128,7 +146,7 @@ fn evidence(report: &Report) -> Voter<&str> {
         problems.push(ProblemKind::Draining);
     }
     let leader = Some(status.leader.as_str()).filter(|leader| !leader.is_empty());
-    Voter { id, responds: true, leader, problems }
+    Voter { id, responds: true, leader, problems, is_new: status.holds_rollout }
 }
 
 fn contact(member: &MemberStatus) -> Option<(&str, Contact)> {
@@ -136,6 +154,7 @@ fn contact(member: &MemberStatus) -> Option<(&str, Contact)> {
         v1::Contact::Unspecified => return None,
         v1::Contact::BothWays => Contact::BothWays,
         v1::Contact::OnlySmall => Contact::OnlySmall,
+        v1::Contact::OnlyEstablished => Contact::OnlyEstablished,
         v1::Contact::OnlyInbound => Contact::OnlyInbound,
         v1::Contact::Silent => Contact::Silent,
     };

@@ -77,8 +77,8 @@ impl Ops {
     }
 }
 
-/// Serves `/livez`, `/readyz`, `/startupz`, `/leaderz`, `/healthz` and `/metrics` while the result
-/// is polled. Unlike other listeners, it has its own threads, to report a blocked runtime.
+/// Serves the probes and `/metrics` while the result is polled.
+/// Unlike other listeners, it has its own threads, to report a blocked runtime.
 pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::io::Result<Server> {
     let routes = move |app: &mut ServiceConfig| {
         app.app_data(web::Data::new(ops.clone()))
@@ -86,6 +86,7 @@ pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::
             .route("/readyz", get_or_head().to(readyz))
             .route("/startupz", get_or_head().to(startupz))
             .route("/leaderz", get_or_head().to(leaderz))
+            .route("/quorumz", get_or_head().to(quorumz))
             .route("/healthz", get_or_head().to(healthz))
             .route("/metrics", get_or_head().to(metrics));
     };
@@ -115,13 +116,18 @@ async fn livez(ops: web::Data<Ops>) -> HttpResponse {
     )
 }
 
-/// With the query `strict`, also fails for a single replica with a wrong data key.
+/// With the query `strict`, also fails while a rollout must wait for a voter that has just started, and for
+/// a single replica with a wrong data key.
 async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
     let Some(replica) = ops.replica() else {
         return probe_response(Some(&ops.not_started()));
     };
     let is_strict = request.query_string() == "strict";
-    match replica.readiness_failure() {
+    let mut failure = replica.readiness_failure();
+    if is_strict && failure.is_none() {
+        failure = replica.rollout_obstacle();
+    }
+    match failure {
         None if is_strict && is_alone_with_wrong_key(replica) => probe_response(Some(
             "stored secrets cannot be decrypted: restart with the data key that encrypted them",
         )),
@@ -149,6 +155,11 @@ async fn startupz() -> HttpResponse {
 async fn leaderz(ops: web::Data<Ops>) -> HttpResponse {
     let leads = ops.replica().is_some_and(Replica::is_leader);
     probe_response((!leads).then_some("not the leader"))
+}
+
+/// Fails while the quorum needs this replica.
+async fn quorumz(ops: web::Data<Ops>) -> HttpResponse {
+    probe_response(ops.replica().and_then(Replica::stop_obstacle).as_deref())
 }
 
 async fn healthz(ops: web::Data<Ops>) -> HttpResponse {

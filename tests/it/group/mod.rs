@@ -6,6 +6,7 @@ mod copies;
 mod data_folder;
 mod disk_and_clock;
 mod failover;
+mod finalization;
 mod health;
 mod link_model;
 mod membership;

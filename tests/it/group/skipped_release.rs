@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use muster_state::level;
 
-use super::upgrade::{PREVIOUS, wait_feature_level, with_binary};
+use super::upgrade::{PREVIOUS, finalize, wait_feature_level, with_binary};
 use crate::support::authority::code;
 use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup, deferred_at, starting_at};
@@ -56,22 +56,18 @@ impl OldGroup {
     }
 }
 
-async fn assert_whole(replicas: &mut Replicas, at: usize, level: u32) {
+async fn assert_whole(replicas: &mut Replicas, at: usize) {
     replicas.wait_replica_ready(at);
     let client = replicas.client(at);
-    assert!(client.status().await.unwrap().feature_level >= level::FLOOR, "it served too early");
+    assert_eq!(client.status().await.unwrap().feature_level, level::FLOOR);
     assert_eq!(client.cluster_ids().await.unwrap(), CLUSTERS);
-    wait::until_ok("the level", || async {
-        let reached = client.status().await.unwrap().feature_level;
-        if reached == level { Ok(()) } else { Err(reached) }
-    })
-    .await;
 }
 
 async fn assert_all_whole(replicas: &mut Replicas) {
     for at in 0..3 {
-        assert_whole(replicas, at, level::NEWEST).await;
+        assert_whole(replicas, at).await;
     }
+    finalize(replicas).await;
     wait::until_ok("equal states", || async {
         let digests = replicas.state_digests().await;
         if digests.iter().all(|digest| *digest == digests[0]) {
@@ -108,8 +104,8 @@ async fn a_dead_voter_does_not_keep_the_others_below_the_floor() {
 
     replicas.launch(1);
     replicas.launch(2);
-    assert_whole(&mut replicas, 1, level::FLOOR).await;
-    assert_whole(&mut replicas, 2, level::FLOOR).await;
+    assert_whole(&mut replicas, 1).await;
+    assert_whole(&mut replicas, 2).await;
 
     replicas.launch(0);
     assert_all_whole(&mut replicas).await;

@@ -72,6 +72,14 @@ pub(crate) async fn wait_feature_level(replicas: &Replicas, level: u32) {
     .await;
 }
 
+pub(crate) async fn finalize(replicas: &Replicas) {
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    wait::until("the finalization", || {
+        (cli.run(&["upgrade", "finalize", "--yes"]).code == 0).then_some(())
+    });
+    wait_feature_level(replicas, level::NEWEST).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_the_previous_release_loses_no_acknowledged_write() {
     let release = &PREVIOUS;
@@ -92,7 +100,9 @@ async fn rolling_upgrade_from_the_previous_release_loses_no_acknowledged_write()
         replicas.wait_replica_ready(at);
         load.assert_no_wrong_response(&format!("replica {at} was upgraded"));
     }
-    wait_feature_level(&replicas, level::NEWEST).await;
+    load.wait_acknowledged(100).await;
+    assert_eq!(feature_levels(&replicas).await, [release.feature_level; 3]);
+    finalize(&replicas).await;
     load.wait_acknowledged(100).await;
     load.stop_and_check(&replicas).await;
 
@@ -102,8 +112,7 @@ async fn rolling_upgrade_from_the_previous_release_loses_no_acknowledged_write()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deferred_upgrade_and_its_rollback_lose_no_acknowledged_write() {
     let Some(released) = PREVIOUS.binary() else { return };
-    let mut replicas =
-        PREVIOUS.start(&released, Setup::with_flags(&["--defer-finalization"])).await;
+    let mut replicas = PREVIOUS.start(&released, Setup::default()).await;
     let load = Load::start(&replicas);
     for program in [Path::new(env!("CARGO_BIN_EXE_muster")), &released] {
         for at in 0..3 {
@@ -210,7 +219,7 @@ async fn upgrade_run_restarts_one_replica_of_the_previous_release_at_a_time() {
     assert!(running.join().unwrap().ends_with("all replicas were restarted\n"));
     restarted.sort_unstable();
     assert_eq!(restarted, [0, 1, 2]);
-    wait_feature_level(&replicas, level::NEWEST).await;
+    finalize(&replicas).await;
     load.wait_acknowledged(20).await;
     check_downgrade(&mut replicas, 1, release);
     load.stop_and_check(&replicas).await;

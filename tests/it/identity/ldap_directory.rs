@@ -208,7 +208,9 @@ async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
         assert!(admin.run_with(&["apply", "-f", "-"], &file).err.contains(right), "{file}");
         let doctor = run("doctor");
         assert!(doctor.out.contains(&format!("{principal} among the roles")), "{doctor:?}");
-        assert!(!run("user describe ann").out.contains("debugger"), "{principal}");
+        let described = run("user describe ann").out;
+        let mut lines = described.lines().filter(|line| line.contains("debugger"));
+        assert!(lines.all(|line| line.contains("not in force")), "{described}");
         assert_eq!(run(&format!("auth set enterprise none {principal}")).code, 0);
     }
 
@@ -218,6 +220,16 @@ async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
     run("auth set enterprise debugger user:ann@example.com");
     let missed = run("auth set enterprise none user:ann");
     assert!(missed.code == 7 && missed.err.contains("for user:ann@example.com"), "{missed:?}");
+    let file = "role_bindings: {'user:Ann@example.com': []}";
+    assert_eq!(admin.run_with(&["apply", "-f", "-"], file).code, 7);
+    for malformed in ["user:ann@example.com ", "user:user:ann@example.com", "group:group:inner"] {
+        assert_eq!(
+            admin.run(&["auth", "set", "enterprise", "debugger", malformed]).code,
+            2,
+            "{malformed}"
+        );
+    }
+    assert_eq!(run("policy create p --cluster typo --user a@b.c --role repoReader --yes").code, 2);
     let removed = run("auth set enterprise none user:ann@example.com").err;
     assert!(
         removed.contains("has lost debugger") && removed.contains("onCall through group:inner"),

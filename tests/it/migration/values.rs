@@ -31,6 +31,9 @@ colour: blue
           enabled: false
           rootToken:
             value: "0123"
+        ingress:
+          tls:
+            enabled: false
         license:
           key:
             existingSecret: license
@@ -71,6 +74,9 @@ fn the_proxy_becomes_the_shared_port_unless_it_is_off() {
     expect![[r#"
         identity:
           host: es.example
+        ingress:
+          tls:
+            enabled: false
         sharedPort:
           enabled: true
           service:
@@ -91,6 +97,9 @@ fn the_proxy_becomes_the_shared_port_unless_it_is_off() {
          service: {httpPort: 0, httpsNodePort: 32443, legacyPorts: {grpc: 0}}}",
     ));
     expect![[r#"
+        ingress:
+          tls:
+            enabled: false
         sharedPort:
           enabled: false
           tls:
@@ -154,6 +163,9 @@ oidc: {upstreamIDPs: [{id: 1e3, config: {bindPW: 000, startTLS: yes}}]}
                   bindPW: "000"
                   startTLS: true
                 id: "1e3"
+        ingress:
+          tls:
+            enabled: false
         license:
           enterpriseSecret:
             value: "12e4567"

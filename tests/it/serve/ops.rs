@@ -19,7 +19,7 @@ fn probes_and_pages_respond_to_get_and_head() {
     let flag = format!("--login-listen=127.0.0.1:{login}");
     let replicas = Replicas::start_with(1, Setup::with_flags(&[&flag]));
     let ops = replicas.replica(0).ops;
-    let probes = ["/livez", "/readyz", "/startupz", "/leaderz", "/healthz", "/metrics"];
+    let probes = ["/livez", "/readyz", "/startupz", "/leaderz", "/quorumz", "/healthz", "/metrics"];
     let pages = [(login, "/"), (replicas.replica(0).identity, "/")];
     for (port, path) in probes.map(|path| (ops, path)).into_iter().chain(pages) {
         assert_eq!(http::get(port, path).unwrap().status, 200, "{path}");

@@ -35,7 +35,7 @@ identity:
 persistence: {size: 50Gi, storageClass: fast}
 nodeSpread: required
 zoneSpread: DoNotSchedule
-upgrade: {deferFinalization: true, guard: true, partition: 4, minReadySeconds: 30, timeout: 3m}
+upgrade: {deferFinalization: true, guard: true, partition: 4, timeout: 3m}
 resources:
   requests: {cpu: "1", memory: 4Gi}
   limits: {memory: 4Gi}

@@ -8,7 +8,7 @@ sharedPort:
   service:
     name: public
     type: LoadBalancer
-    ports: {http: 0, https: 8443, api: 30650, login: 30657, identity: 30658, metrics: 30656}
+    ports: {http: 0, https: 8443, api: 30650, login: 30657, identity: 30658}
     annotations: {lb.example/type: network}
     labels: {team: platform}
     loadBalancerSourceRanges: [192.0.2.0/24]

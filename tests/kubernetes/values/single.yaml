@@ -9,6 +9,6 @@ license:
 identity: {mockConnector: true}
 service:
   type: NodePort
-  ports: {api: 30650, metrics: 30656, login: 30657, identity: 30658}
+  ports: {api: 30650, login: 30657, identity: 30658}
 webConsole: {enabled: false}
 jsonAPI: {enabled: false}

@@ -59,6 +59,21 @@ fn a_stopping_or_sick_leader_chooses_a_voter_that_reaches_everybody() {
 }
 
 #[test]
+fn a_leader_with_a_broken_link_hands_over_once_unless_more_would_fail() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let first = group.elect();
+    let [middle, far] = followers(&group)[..] else { panic!() };
+    impair(&mut group, middle, Impairment::FAILS_TASK);
+    assert_eq!(leaders(&mut group), [first]);
+    report_broken_link(&mut group, [first, far]);
+    assert_eq!(leaders(&mut group), [first]);
+
+    impair(&mut group, middle, Impairment::MINOR);
+    assert_eq!(leaders(&mut group), [first, middle]);
+    assert_eq!(leaders(&mut group), [middle]);
+}
+
+#[test]
 fn a_leader_cuts_off_a_member_only_if_something_fails_otherwise() {
     let mut group = TestGroup::new(3, NO_SNAPSHOTS);
     let first = group.elect();

@@ -4,6 +4,8 @@ use muster_test_relay::Relay;
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::links::Contact;
+use crate::net::Peers;
 use crate::net::liveness::PROBE_AFTER;
 
 /// Longer than it takes to give up a dead connection.
@@ -58,12 +60,14 @@ async fn lost_large_packets_are_noticed_without_any_traffic() {
     let a = ReplicaOptions::new(1, None).start(one, &members);
     let b = ReplicaOptions::new(2, None).start(two, &members);
 
-    until("the loss", || a.peers.loses_large_messages(ReplicaId(2))).await;
-    assert!(!b.peers.loses_large_messages(ReplicaId(1)));
+    let works =
+        |peers: &Peers, id| peers.contact_with_responding(ReplicaId(id)) == Contact::BothWays;
+    until("the loss", || !works(&a.peers, 2)).await;
+    assert!(works(&b.peers, 1));
     assert_eq!(disconnections(&a), 0, "votes and heartbeats still pass");
 
     relay.limit_packets(0);
-    until("the repair", || !a.peers.loses_large_messages(ReplicaId(2))).await;
+    until("the repair", || works(&a.peers, 2)).await;
 }
 
 #[tokio::test]

@@ -32,7 +32,6 @@ service:
   type: ClusterIP
   ports:
     api: 31650
-    metrics: 31656
     login: 31657
     identity: 31658
   annotations: {}
@@ -59,7 +58,6 @@ sharedPort:
       api: 0
       login: 0
       identity: 0
-      metrics: 0
     nodePorts:
       http: 30080
       https: 30443
@@ -77,7 +75,7 @@ ingress:
   host: ""
   annotations: {}
   tls:
-    enabled: false
+    enabled: null
     secretName: ""
   webConsole: false
   jsonAPI: false
@@ -184,7 +182,6 @@ upgrade:
   guard: false
   timeout: null
   partition: 0
-  minReadySeconds: 10
 podDisruptionBudget:
   enabled: true
 networkPolicy:

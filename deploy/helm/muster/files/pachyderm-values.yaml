@@ -3,6 +3,7 @@
 
 # Values for which Pachyderm's chart has another default.
 defaults:
+  ingress.tls.enabled: false
   sharedPort.enabled: true
   sharedPort.tls.enabled: false
   tls.enabled: false
@@ -21,7 +22,6 @@ moved:
   enterpriseServer.service.identityPort: service.ports.identity
   enterpriseServer.service.labels: service.labels
   enterpriseServer.service.oidcPort: service.ports.login
-  enterpriseServer.service.prometheusPort: service.ports.metrics
   enterpriseServer.service.type: service.type
   enterpriseServer.tls.enabled: tls.enabled
   enterpriseServer.tls.newSecret.crt: tls.certificate
@@ -75,7 +75,6 @@ moved:
   proxy.service.labels: sharedPort.service.labels
   proxy.service.legacyPorts.grpc: sharedPort.service.ports.api
   proxy.service.legacyPorts.identity: sharedPort.service.ports.identity
-  proxy.service.legacyPorts.metrics: sharedPort.service.ports.metrics
   proxy.service.legacyPorts.oidc: sharedPort.service.ports.login
   proxy.service.loadBalancerIP: sharedPort.service.loadBalancerIP
   proxy.service.type: sharedPort.service.type
@@ -109,6 +108,7 @@ reasons:
   determined: Determined is not installed; add its OIDC client to identity.clients
   enterpriseServer.clusterDeploymentID: it has no effect in Pachyderm's chart either; set deploymentID
   enterpriseServer.image: it names an image of pachd; set image.repository and image.tag
+  enterpriseServer.service.prometheusPort: only the Service muster-metrics has the metrics port
   enterpriseServer.service.s3GatewayPort: an enterprise server has no S3 gateway
   etcd: Muster needs no etcd; set persistence for its own volumes
   externalService: it has no effect in Pachyderm's chart either; set service.type
@@ -125,4 +125,5 @@ reasons:
   preflightCheckJob: Muster needs no database
   proxy: there are no pods of Envoy; the replicas serve its port themselves
   proxy.service.legacyPorts: an enterprise server has no S3 gateway, and Console runs in the member clusters
+  proxy.service.legacyPorts.metrics: only the Service muster-metrics has the metrics port
   testConnection: helm test uses the image of Muster

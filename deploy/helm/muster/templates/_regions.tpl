@@ -98,10 +98,9 @@ certificates are verified with the system's CAs.
 {{- end -}}
 {{- end -}}
 
-{{/* A disruption budget counts only the pods of one Kubernetes cluster, so the voters of several regions take turns. */}}
+{{/* A voter waits while the quorum needs it. A disruption budget knows neither broken links nor other regions. */}}
 {{- define "muster.shutdownWait" -}}
-{{- $default := and (include "muster.hasSeveralRegions" .) "2m" -}}
-{{- $wait := dig "shutdown-wait" $default .Values.settings | toString -}}
+{{- $wait := dig "shutdown-wait" "2m" .Values.settings | toString -}}
 {{- if not (regexMatch "^(0|([0-9]+(\\.[0-9]+)?(ms|s|m|h|d))*)$" $wait) -}}
   {{- fail (printf "settings.shutdown-wait is %q, but must be a duration such as 2m" $wait) -}}
 {{- end -}}

@@ -14,6 +14,7 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
   {{- $defaults := dict "tls.enabled" true "tls.plaintextLogin" false "sharedPort.enabled" false -}}
   {{- $isExposed := and $values.sharedPort.enabled (ne $values.sharedPort.service.type "ClusterIP") -}}
   {{- $_ := set $defaults "sharedPort.tls.enabled" (not (empty $isExposed)) -}}
+  {{- $_ := set $defaults "ingress.tls.enabled" $values.ingress.enabled -}}
   {{- if or $values.enterpriseServer $values.pachd $values.oidc -}}
     {{- if or (not ($values.enterpriseServer).enabled) ($values.pachd).enabled -}}
       {{- fail "these are not the values of an enterprise server, which has enterpriseServer.enabled: true and no pachd" -}}
@@ -41,6 +42,7 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
   {{- $_ := set $values.resolved "voters" $values.replicas -}}
   {{- if $values.group.regions }}{{ include "muster.resolveRegions" . }}{{ end -}}
   {{- include "muster.validateValues" $values -}}
+  {{- if .Release.IsInstall }}{{ include "muster.validateExposure" . }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -142,6 +144,15 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
   {{- fail "a dual-stack service.ipFamilyPolicy needs ipv6: true" -}}
 {{- end -}}
 {{- include "muster.validateBackups" . -}}
+{{- end -}}
+
+{{/* Auth needs a license. Only an installation is refused, because a running group may have got one by hand. */}}
+{{- define "muster.validateExposure" -}}
+{{- $isShared := and (include "muster.hasSharedPort" .) (eq .Values.sharedPort.service.type "LoadBalancer") -}}
+{{- $isSeparate := and (not .Values.sideBySide) (eq .Values.service.type "LoadBalancer") -}}
+{{- if and (or $isShared $isSeparate) (include "muster.awaitsLicense" .) -}}
+  {{- fail "a LoadBalancer would publish a server without auth: set license.key, or add the LoadBalancer after you have activated a license" -}}
+{{- end -}}
 {{- end -}}
 
 {{- define "muster.validateBackups" -}}

@@ -12,7 +12,7 @@ spec:
   {{- if $ingress.tls.enabled }}
   tls:
     - hosts: [{{ quote $ingress.host }}]
-      secretName: {{ required "ingress.tls.enabled needs ingress.tls.secretName" $ingress.tls.secretName | quote }}
+      secretName: {{ required "an Ingress needs ingress.tls.secretName, or ingress.tls.enabled: false to send passwords over HTTP" $ingress.tls.secretName | quote }}
   {{- end }}
   rules:
     - host: {{ quote $ingress.host }}

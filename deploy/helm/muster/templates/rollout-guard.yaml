@@ -3,7 +3,13 @@
 {{- if and .Values.upgrade.guard (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
 {{- $name := include "muster.name" . -}}
 {{- $policy := printf "%s.%s" .Release.Namespace $name -}}
-{{- $metadata := omit (include "muster.metadata" (list . $policy) | fromYaml) "namespace" -}}
+{{- /*
+Once the last binding with a StatefulSet as its parameter is deleted, the API server stops watching StatefulSets until it
+restarts (kubernetes/kubernetes#130887). A policy that is installed again would judge by outdated objects.
+*/ -}}
+{{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false" -}}
+{{- $_ := set $keep "argocd.argoproj.io/compare-options" "IgnoreExtraneous" -}}
+{{- $metadata := omit (include "muster.metadata" (list . $policy dict $keep) | fromYaml) "namespace" -}}
 # From Kubernetes 1.37, the controller updates every unready pod at once. While a wrong value has stopped a rollout,
 # one brief failure would thus give that value to all pods. This policy refuses the controller's deletion.
 apiVersion: admissionregistration.k8s.io/v1

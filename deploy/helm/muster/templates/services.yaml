@@ -3,11 +3,10 @@
 {{- $service := .Values.service -}}
 {{- $type := .Values.sideBySide | ternary "ClusterIP" $service.type -}}
 {{- $labels := merge (include "muster.pachydermLabels" . | fromYaml) $service.labels -}}
-{{- $annotations := merge (deepCopy $service.annotations) (dict "prometheus.io/scrape" "true" "prometheus.io/port" "1656") -}}
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "muster.metadata" (list . (include "muster.serviceName" .) $labels $annotations) | nindent 2 }}
+  {{- include "muster.metadata" (list . (include "muster.serviceName" .) $labels $service.annotations) | nindent 2 }}
 spec:
   {{- include "muster.serviceFields" (set (deepCopy $service) "type" $type) | nindent 2 }}
   {{- if and $service.trafficDistribution (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
@@ -17,8 +16,8 @@ spec:
   selector:
     {{- include "muster.selectorLabels" . | nindent 4 }}
   ports:
-    {{- $names := dict "api" "api-grpc-port" "login" "oidc-port" "identity" "identity-port" "metrics" "prom-metrics" }}
-    {{- range list "api" "login" "identity" "metrics" }}
+    {{- $names := dict "api" "api-grpc-port" "login" "oidc-port" "identity" "identity-port" }}
+    {{- range list "api" "login" "identity" }}
     - name: {{ get $names . }}
       protocol: TCP
       port: {{ get $service.ports . }}
@@ -56,12 +55,13 @@ spec:
   ports:
     - {name: api, port: 1650, targetPort: 1650}
 ---
-# Probes and metrics, also of replicas that are not ready.
+# Probes and metrics, also of replicas that are not ready. They need no token, so no other Service has this port.
 apiVersion: v1
 kind: Service
 metadata:
   {{- $component := dict "app.kubernetes.io/component" "metrics" }}
-  {{- include "muster.metadata" (list . (printf "%s-metrics" $name) $component) | nindent 2 }}
+  {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "1656" }}
+  {{- include "muster.metadata" (list . (printf "%s-metrics" $name) $component $annotations) | nindent 2 }}
 spec:
   publishNotReadyAddresses: true
   selector:

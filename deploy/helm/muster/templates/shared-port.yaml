@@ -16,14 +16,14 @@ spec:
     {{- include "muster.pachydermLabels" . | nindent 4 }}
   ports:
     {{- $names := dict "http" "http-port" "https" "https-port" "api" "grpc-direct" "login" "oidc-direct" }}
-    {{- $names = merge $names (dict "identity" "identity-direct" "metrics" "metrics-direct") }}
-    {{- range $key := list "http" "https" "api" "login" "identity" "metrics" }}
+    {{- $names = merge $names (dict "identity" "identity-direct") }}
+    {{- range $key := list "http" "https" "api" "login" "identity" }}
     {{- $port := get $service.ports $key }}
     {{- if and $port (or $tls.enabled (ne $key "https")) }}
     - name: {{ get $names $key }}
       protocol: TCP
       port: {{ $port }}
-      targetPort: {{ eq $key "metrics" | ternary "prom-metrics" "shared" }}
+      targetPort: shared
       {{- if and (eq $key "http") (not $tls.enabled) (or $.Values.ingress.enabled $.Values.gateway.enabled) }}
       appProtocol: kubernetes.io/h2c
       {{- end }}

@@ -13,7 +13,6 @@ spec:
   serviceName: {{ $name }}-peers
   # No replica is ready before all initial ones have started.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.upgrade.minReadySeconds }}
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:

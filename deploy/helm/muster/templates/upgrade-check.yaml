@@ -5,7 +5,6 @@
 {{- $variables := dict "MUSTER_POD_REVISION" (include "muster.podRevision" .) -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_CHECK_VALUES" (include "muster.knowsAllSettings" .) -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_PARTITION" .Values.upgrade.partition -}}
-{{- $_ := set $variables "MUSTER_UPGRADE_MIN_READY_SECONDS" .Values.upgrade.minReadySeconds -}}
 {{- $_ := set $variables "MUSTER_UPGRADE_HAS_GUARD" .Values.upgrade.guard -}}
 {{- if .Values.upgrade.acceptLockouts }}{{ $_ := set $variables "MUSTER_UPGRADE_ACCEPT_LOCKOUTS" true }}{{ end -}}
 {{- $newValues := dict "env" (include "muster.checkedEnvironment" . | fromYamlArray) "secret" (printf "%s-upgrade-check" $name) -}}
@@ -20,7 +19,7 @@ metadata:
 spec:
   backoffLimit: 0
   # Argo CD would wait for ever for a pod that cannot start. The check itself may use its time limit twice.
-  activeDeadlineSeconds: {{ add 600 .Values.upgrade.minReadySeconds (mul 2 (include "muster.seconds" .Values.upgrade.timeout)) }}
+  activeDeadlineSeconds: {{ add 600 (mul 2 (include "muster.seconds" .Values.upgrade.timeout)) }}
   template:
     metadata:
       {{- $labels := set (include "muster.readyLabels" . | fromYaml) "app.kubernetes.io/component" "upgrade-check" }}

@@ -67,9 +67,8 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
     versions::check("policy", stored, &if_version).map_err(CallError::Rejected)?;
 
     let end_us = end.map_or(Ok(0), end_time)?;
-    let is_undeclared = state.has(Feature::DeclaredEntries)
-        && !declared
-        && stored.is_none_or(|stored| stored.is_undeclared);
+    let is_declared = state.has(Feature::DeclaredEntries)
+        && (declared || stored.is_some_and(|stored| stored.is_declared));
     let policy = log::AccessPolicy {
         name,
         selector,
@@ -79,7 +78,7 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
         description,
         take_over,
         end_us,
-        is_undeclared,
+        is_declared,
     };
     Ok(SetAccessPolicy { policy: Some(policy), if_version, keep_newer: request.keep_newer })
 }

@@ -97,7 +97,7 @@ impl Kind for Cluster {
         target: Target<'_, Registered>,
     ) -> Result<Outcome, EntryProblem> {
         let Some(stored) = target.stored else {
-            return Ok(Outcome::UnknownCluster("it is not registered: enroll it first".to_owned()));
+            return Ok(Outcome::Missed("it is not registered: enroll it first".to_owned()));
         };
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {

@@ -101,7 +101,7 @@ impl Kind for Maintenance {
         let checked = context.server.call(context.server.fleet().start_maintenance(check)).await;
         let checked = match checked {
             Err(status) if status.code() == Code::NotFound => {
-                return Ok(Outcome::UnknownCluster(status.message().to_owned()));
+                return Ok(Outcome::Missed(status.message().to_owned()));
             }
             checked => checked?,
         };

@@ -28,7 +28,7 @@ pub(in crate::apply) struct Policy {
     description: String,
     /// IDs of the clusters. A policy needs this key or `selector`; with both, a cluster must fit both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    clusters: Option<Vec<String>>,
+    pub(in crate::apply) clusters: Option<Vec<String>>,
     /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     selector: Option<String>,

@@ -6,10 +6,11 @@ use muster_pachyderm::auth_v2::{
     GetRoleBindingRequest, ModifyRoleBindingRequest, Permission, Resource, ResourceType,
 };
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{PlanRequest, PlanStep, ServerRoles};
+use muster_proto::v1::{PlanRequest, PlanResponse, PlanStep, ServerRoles};
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, ROOT};
 use muster_state::auth::roles;
 use muster_state::limits;
+use muster_views::roles::has_missed;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -72,8 +73,15 @@ impl Kind for RoleBinding {
         let [old, new] = [&old, self]
             .map(|binding| json!({ "roles": (!binding.0.is_empty()).then_some(binding) }));
         require_permission(context).await?;
-        if is_grant {
-            change.notes = self.judge(context, target.name).await?;
+        if is_grant || target.stored.is_none() {
+            let mut plan = self.judge(context, target.name).await?;
+            if let Some(missed) = plan.role_changes.pop().filter(has_missed) {
+                return Ok(Outcome::Missed(format!(
+                    "it has no role; did you mean {}?",
+                    missed.meant.join(" or ")
+                )));
+            }
+            change.notes = plan.effects.unwrap_or_default().warnings;
         }
         Ok(Outcome::Change(change.compare(Some(&old), &new)))
     }
@@ -110,8 +118,8 @@ impl RoleBinding {
         Ok(())
     }
 
-    /// Fails if the server takes the principal for a mistake, and returns its remarks otherwise.
-    async fn judge(&self, context: &Context<'_>, principal: &str) -> Result<Vec<String>, Status> {
+    /// Fails if the server takes the principal for a mistake, and returns its plan otherwise.
+    async fn judge(&self, context: &Context<'_>, principal: &str) -> Result<PlanResponse, Status> {
         let roles = self.0.iter().cloned().collect();
         let step = Step::SetRoles(ServerRoles {
             principal: principal.to_owned(),
@@ -124,7 +132,7 @@ impl RoleBinding {
             Box::pin(context.server.call(context.server.management().plan(request))).await?;
         match plan.failures.pop() {
             Some(failure) => Err(Status::new(failure.code.into(), failure.message)),
-            None => Ok(plan.effects.unwrap_or_default().warnings),
+            None => Ok(plan),
         }
     }
 

@@ -270,9 +270,7 @@ async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>
         let is_about_name =
             request(ServerRoles { force: true, ..change }).await.failures.is_empty();
         if is_about_name {
-            return Err(Failure::new(failure.message)
-                .hint("correct the name, or add --force")
-                .exit(Exit::Usage));
+            return Err(Failure::new(failure.message).exit(Exit::Usage));
         }
         return Ok(None);
     }

@@ -53,7 +53,7 @@ impl ScriptLine<'_> {
                     roles: items("roles"),
                     project: self.text("project"),
                     end_us: self.number("until").unwrap_or(0) * 1_000_000,
-                    is_undeclared: self.values.contains_key("undeclared"),
+                    is_declared: self.values.contains_key("declared"),
                     ..AccessPolicy::default()
                 }),
                 keep_newer: self.values.contains_key("keep"),

@@ -20,6 +20,10 @@ pub(super) struct Network {
     stopped: BTreeSet<usize>,
     cut: BTreeSet<Direction>,
     small_mtu: BTreeSet<Direction>,
+    /// These keep only the established connections.
+    firewalls: BTreeSet<Direction>,
+    /// The sender still gets the address that the receiver had before its restart.
+    stale_answers: BTreeSet<Direction>,
 }
 
 impl Network {
@@ -30,6 +34,8 @@ impl Network {
             stopped: BTreeSet::new(),
             cut: BTreeSet::new(),
             small_mtu: BTreeSet::new(),
+            firewalls: BTreeSet::new(),
+            stale_answers: BTreeSet::new(),
         }
     }
 
@@ -38,17 +44,26 @@ impl Network {
         let one = random.random_range(0..count);
         let other = (one + random.random_range(1..count)) % count;
 
-        match random.random_range(0..10) {
+        match random.random_range(0..13) {
             0 => self.cut.extend([(one, other)]),
             1 | 2 => self.cut.extend([(one, other), (other, one)]),
             3 => self.cut_regions(one, other, random.random()),
             4 => self.small_mtu.extend([(one, other)]),
-            5 => self.stopped.extend([one]),
+            5 => self.stop(one),
             6 => self.stopped.clear(),
             7 => self.repair(),
+            8 => self.firewalls.extend([(one, other)]),
+            9 => self.stale_answers.extend([(one, other)]),
+            10 => self.stale_answers.clear(),
             _ => self.leader = None,
         }
         self.elect(random);
+    }
+
+    /// Its connections end, so its firewalls then let nothing pass.
+    fn stop(&mut self, voter: usize) {
+        self.stopped.insert(voter);
+        self.cut.extend(self.firewalls.iter().filter(|(from, to)| *from == voter || *to == voter));
     }
 
     fn cut_regions(&mut self, one: usize, other: usize, is_mutual: bool) {
@@ -67,6 +82,8 @@ impl Network {
         self.stopped.clear();
         self.cut.clear();
         self.small_mtu.clear();
+        self.firewalls.clear();
+        self.stale_answers.clear();
     }
 
     /// Raft keeps a leader while a majority responds to it.
@@ -82,7 +99,7 @@ impl Network {
         0..self.regions.len()
     }
 
-    fn is_majority(&self, is_part: impl Fn(usize) -> bool) -> bool {
+    pub(super) fn is_majority(&self, is_part: impl Fn(usize) -> bool) -> bool {
         self.voters().filter(|it| is_part(*it)).count() > self.regions.len() / 2
     }
 
@@ -91,7 +108,15 @@ impl Network {
     }
 
     pub(super) fn arrives(&self, from: usize, to: usize) -> bool {
-        self.runs(from) && self.runs(to) && !self.cut.contains(&(from, to))
+        self.runs(from) && self.runs(to) && !self.is_cut(from, to)
+    }
+
+    fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.cut.contains(&(from, to)) || self.stale_answers.contains(&(from, to))
+    }
+
+    pub(super) fn blocks_new_connections(&self, from: usize, to: usize) -> bool {
+        self.firewalls.contains(&(from, to))
     }
 
     pub(super) fn loses_large_messages(&self, from: usize, to: usize) -> bool {
@@ -113,15 +138,19 @@ impl Network {
 
     /// Whether the path has a fault, even while one end is stopped.
     pub(super) fn is_broken(&self, one: usize, other: usize) -> bool {
-        let has_fault = |it: &Direction| self.cut.contains(it) || self.small_mtu.contains(it);
-        [(one, other), (other, one)].iter().any(has_fault)
+        let has_fault = |from, to| {
+            self.is_cut(from, to)
+                || self.loses_large_messages(from, to)
+                || self.blocks_new_connections(from, to)
+        };
+        has_fault(one, other) || has_fault(other, one)
     }
 
     pub(super) fn works(&self, one: usize, other: usize) -> bool {
         self.runs(one) && self.runs(other) && !self.is_broken(one, other)
     }
 
-    /// Whether one of the other voters could still commit any write.
+    /// Whether one of the other voters could still commit any write, also after new connections.
     pub(super) fn survives(&self, is_lost: impl Fn(usize) -> bool) -> bool {
         let mut survivors = self.voters().filter(|id| !is_lost(*id));
         survivors.any(|leader| self.is_majority(|it| !is_lost(it) && self.works(leader, it)))

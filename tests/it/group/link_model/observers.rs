@@ -28,6 +28,8 @@ impl Network {
             Contact::OnlyInbound
         } else if self.loses_large_messages(observer, peer) {
             Contact::OnlySmall
+        } else if self.blocks_new_connections(observer, peer) && !mutant!(NewConnectionsUntested) {
+            Contact::OnlyEstablished
         } else {
             Contact::BothWays
         }
@@ -82,7 +84,7 @@ impl Network {
         group_health::evaluate(&group)
     }
 
-    /// As the transport does it: directly, or through one peer.
+    /// As the transport does it: directly, or through one peer. The model lets it pass firewalls.
     fn gets_status(&self, asked: usize, voter: usize) -> bool {
         let relays = |relay| {
             self.passes_small_messages(asked, relay) && self.passes_small_messages(relay, voter)
@@ -96,6 +98,7 @@ impl Network {
             let contact = match self.contact(voter, peer) {
                 Contact::BothWays => v1::Contact::BothWays,
                 Contact::OnlySmall => v1::Contact::OnlySmall,
+                Contact::OnlyEstablished => v1::Contact::OnlyEstablished,
                 Contact::OnlyInbound => v1::Contact::OnlyInbound,
                 Contact::Silent => v1::Contact::Silent,
             };

@@ -33,6 +33,8 @@ pub(super) enum Violation {
     IncidentEndedEarly,
     IncidentNotEnded,
     WrongSuccessor,
+    VoterLeftCutOff,
+    LeadershipFlaps,
 }
 
 /// The violation comes with the situation.
@@ -63,6 +65,7 @@ pub(super) fn play(seed: u64) -> Verdict {
 
         world.check_statuses()?;
         world.check_successors()?;
+        world.check_handovers()?;
         world.pass(STEPS_TO_OPEN)?;
         world.check_incidents_are_open()?;
     }
@@ -130,13 +133,41 @@ impl World {
         let table = links::table(&network.members_at(leader));
 
         for successor in network.voters().filter(|it| network.passes_small_messages(leader, *it)) {
-            let lost = network
-                .voters()
-                .filter(|it| network.works(leader, *it) && !network.works(successor, *it));
+            let lost = network.voters().filter(|it| {
+                (network.works(leader, *it) && !network.works(successor, *it))
+                    || (network.passes_small_messages(leader, *it)
+                        && !network.passes_small_messages(successor, *it))
+            });
             let is_right = table.members_lost_by(id(successor), id(leader)) == lost.count();
             self.require(is_right, Violation::WrongSuccessor)?;
         }
         Ok(())
+    }
+
+    /// Lets one leader after the other hand over, until leadership settles.
+    fn check_handovers(&self) -> Verdict {
+        let network = &self.network;
+        let Some(mut leader) = network.leader else { return Ok(()) };
+        let voters: BTreeSet<_> = network.voters().map(id).collect();
+        let followers = |leader: usize| {
+            network.voters().filter(move |it| network.passes_small_messages(leader, *it))
+        };
+
+        let mut earlier_leaders = BTreeSet::new();
+        loop {
+            self.require(earlier_leaders.insert(leader), Violation::LeadershipFlaps)?;
+            let table = links::table(&network.members_at(leader));
+            let successor = followers(leader)
+                .find(|it| table.is_better_connected(id(*it), id(leader), &voters));
+            let Some(successor) = successor else { break };
+            leader = successor;
+        }
+
+        let is_better = |voter: usize| {
+            followers(voter).count() > followers(leader).count()
+                && network.is_majority(|it| network.works(voter, it))
+        };
+        self.require(!followers(leader).any(is_better), Violation::VoterLeftCutOff)
     }
 
     /// Lets the leader open and end incidents.
@@ -172,10 +203,11 @@ impl World {
     /// reaches it, its links have one too, which outlasts this leader.
     fn check_incidents_are_open(&self) -> Verdict {
         let network = &self.network;
-        // Only the sender can tell the leader of lost large messages.
+        // Only the sender can tell the leader of lost large messages, and of blocked connections.
         let is_visible = |from, to| {
-            !network.arrives(from, to)
-                || (network.loses_large_messages(from, to) && network.follows(from))
+            let is_partial =
+                network.loses_large_messages(from, to) || network.blocks_new_connections(from, to);
+            !network.arrives(from, to) || (is_partial && network.follows(from))
         };
 
         let expected = self.cuts(|one, other| {

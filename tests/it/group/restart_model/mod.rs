@@ -6,10 +6,12 @@
 //! 3. Its correction is accepted, unless that would cost the quorum.
 //! 4. An upgrade that restarts no pod makes no check time out.
 //! 5. The lease ends soon after its rollout, also after a correction that could not take it.
-//! 6. With the chart's defaults, a rollout stops no ready pod while it waits for another one.
+//! 6. A rollout stops no ready pod while it waits for another one.
+//! 7. Stale DNS answers and firewalls for new connections delay or halt a rollout, but cost no quorum.
 //!
 //! Each seed runs with the controllers of Kubernetes before and from 1.37. `MUSTER_TEST_SEEDS=10000` runs more seeds.
 
+mod connections;
 mod pod;
 mod scenario;
 mod world;
@@ -22,6 +24,7 @@ use self::world::{Violation, World};
 const SEEDS: u64 = 300;
 
 fn play(seed: u64, controller: Controller) -> Result<(), Violation> {
+    connections::play(seed)?;
     World::new(Scenario::of(seed, controller)).run()
 }
 
@@ -41,6 +44,7 @@ fn taking_turns_never_makes_things_worse() {
     });
 }
 
+/// Release 0.11.0 had the last of these faults.
 #[test]
 fn the_model_detects_each_faulty_rule() {
     let expected = [
@@ -48,6 +52,7 @@ fn the_model_detects_each_faulty_rule() {
         (Mutant::OnlyHighestPodCorrected, Violation::CorrectionRefused),
         (Mutant::LeaseLapsesEarly, Violation::SeveralReleasesBroken),
         (Mutant::WaitingVotersOvertaken, Violation::AvoidableOutage),
+        (Mutant::ReadyWithoutLinks, Violation::RolloutOutrunsLinks),
     ];
     assert_eq!(expected.map(|(mutant, _)| mutant), Mutant::RESTARTS);
     for (mutant, violation) in expected {

@@ -46,7 +46,6 @@ pub(super) struct Scenario {
     pub(super) scheduling_time: u64,
     /// From the start of a pod until it votes and is ready.
     pub(super) start_time: u64,
-    pub(super) min_ready_time: u64,
     /// When, and in which release.
     pub(super) evictions: Vec<(u64, usize)>,
 }
@@ -83,7 +82,6 @@ impl Scenario {
             hook_time: *[0, 4, 40, 70, 300].choose(rng).unwrap(),
             scheduling_time: rng.random_range(2..30),
             start_time: *[2, 10, 40, 70, 150].choose(rng).unwrap(),
-            min_ready_time: *[0, 10, 10, 120].choose(rng).unwrap(),
             evictions,
         }
     }

@@ -1,7 +1,5 @@
 //! Helm, the `StatefulSet` controllers and the replicas, in steps of simulated time.
 
-use std::time::Duration;
-
 use muster_api::Turns;
 use muster_cli::{UpdateCheck, Verdict};
 use muster_log::RestartLease;
@@ -20,7 +18,7 @@ const END: u64 = START + 4 * 3600;
 const STEP: u64 = 2;
 const CHECK_INTERVAL: u64 = 10;
 // The defaults of the chart.
-const SHUTDOWN_WAIT: u64 = 120;
+pub(super) const SHUTDOWN_WAIT: u64 = 120;
 const CHECK_TIMEOUT: u64 = 240;
 /// After a refusal, a person or a tool tries again.
 const RETRY_DELAY: u64 = 60;
@@ -37,6 +35,7 @@ pub(super) enum Violation {
     LeaseOutlastsRollout,
     NeverFinished,
     PodsStoppedTogether,
+    RolloutOutrunsLinks,
 }
 
 struct Release {
@@ -254,7 +253,7 @@ impl World {
     fn roll_out(&mut self, release: usize) -> Result<(), Violation> {
         let deleted = self.pods_to_update(release);
         let ready = deleted.iter().filter(|index| self.pods[**index].is_ready(self.now));
-        if ready.count() > 1 && self.scenario.min_ready_time == 0 {
+        if ready.count() > 1 {
             return Err(Violation::PodsStoppedTogether);
         }
         for index in deleted {
@@ -265,11 +264,7 @@ impl World {
 
     fn pods_to_update(&self, release: usize) -> Vec<usize> {
         let is_outdated = |pod: &Pod| pod.revision != self.releases[release].template;
-        let is_available = |pod: &Pod| {
-            pod.is_ready(self.now)
-                && pod.stop.is_none()
-                && self.now >= pod.votes_at + self.scenario.min_ready_time
-        };
+        let is_available = |pod: &Pod| pod.is_ready(self.now) && pod.stop.is_none();
         let mut pods: Vec<(usize, &Pod)> = self.pods_of(release).rev().collect();
 
         if self.scenario.controller == Controller::UnavailableFirst
@@ -399,8 +394,7 @@ impl World {
         };
 
         if may_start {
-            let min_ready = Duration::from_secs(self.scenario.min_ready_time);
-            let wait = check.rule.time_until_available(&group, min_ready).as_secs();
+            let wait = check.rule.time_until_available(&group).as_secs();
             let until = self.now + wait + self.scenario.hook_time;
             return Ok(Sync::RunningHooks { revision: check.revision, until });
         }

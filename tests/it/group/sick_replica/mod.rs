@@ -138,7 +138,8 @@ cases! {
         is_ready: false,
         told: "certificate of replica r0 has expired, at 20",
         remaining: EVERYTHING,
-        common_incident: Some("Certificates of the installation have expired"),
+        // The certificates share one incident only if the leader learns of them at the same time.
+        common_incident: Some("expired"),
     };
     altered_state: Case {
         fault: Fault::AlteredState,

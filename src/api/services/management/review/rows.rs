@@ -26,6 +26,7 @@ use super::super::View;
 use super::super::names::ResolvedName;
 use super::expansion::Expansion;
 use super::muster::KnownMembers;
+use crate::principals::Judge;
 
 const ADMIN: &str = "clusterAdmin";
 
@@ -338,6 +339,13 @@ impl<'a> ClusterAccess<'a> {
         }
         if UserName::is_user(entry.principal) {
             self.add_user(&mut row);
+            // Judging all users of an export would cost more than the export.
+            if !filter.principals.is_empty()
+                && entry.bound.is_some()
+                && !Judge::new(self.view.state).meant(entry.principal).is_empty()
+            {
+                ReviewFinding::UnusedName.add_to(&mut row);
+            }
         }
         row.known_members = saturating_cast::<u64>(self.known.of(entry.principal).len());
         // Only a login makes use of a membership, and it replaces the groups.
