@@ -466,7 +466,7 @@ mod tests {
             Incident 1 (critical) since 1970-01-01T00:10:00Z, last worked 1970-01-01T00:01:00Z
             Labels: region=eu, tier=production, team=data
             Address: grpc://pachd.example:30650
-            Next step: Check that pachd runs in the cluster and that it reaches Muster. Runbook: "MusterClusterLost". Details: muster incident describe 1
+            Next step: Check that pachd runs in the cluster and that it reaches Muster. Runbook: "MusterClusterUnknown". Details: muster incident describe 1
             [critical] unknown (2): a b, X… (incident 3)
             And 4 more: muster incident list
             To stop the reminders: muster incident ack ID"#]]

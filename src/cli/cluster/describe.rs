@@ -254,12 +254,8 @@ mod tests {
         expect![[r#"
             id:                payroll
             liveness:          silenced for another 2h00m
-            state:             LATE: 1 heartbeat is missing
-            state since:       2021-05-21T19:34:00Z (6m00s ago)
-            missed heartbeats: 1
-            next state:        MISSING at 2021-05-21T20:34:00Z (in 54m00s) if no heartbeat arrives
             last heartbeat:    2021-05-21T18:19:00Z (1h21m ago)
-            interval:          1h00m (learned)
+            interval:          1h (learned)
             remarks:           -
             silenced:          until 2021-05-21T21:40:00Z (in 2h00m), as maintenance
             region:            eu
@@ -281,8 +277,8 @@ mod tests {
             2021-05-21T19:19:00Z  21m00s ago  missed
             2021-05-21T18:19:00Z  1h21m ago   received
 
-            TIME                  TYPE         NOTIFICATION  EVENT
-            2021-05-21T19:34:00Z  ClusterLate  -             cluster payroll LATE: one heartbeat is missing
+            TIME                  TYPE            NOTIFICATION  EVENT
+            2021-05-21T19:34:00Z  ClusterUnknown  -             cluster payroll is unknown: one heartbeat is missing
         "#]].assert_eq(&format_description(&late("payroll").into(), &response));
         let value = output::to_json(description_json(&late("payroll").into(), &response));
         assert_eq!(value["id"], "payroll");

@@ -104,9 +104,9 @@ pub(super) mod tests {
         };
         expect![[r#"
             TIME                  TYPE            NOTIFICATION  EVENT
-            2021-05-21T19:34:00Z  ClusterLate     -             cluster payroll LATE: one heartbeat is missing
-            2021-05-21T19:34:00Z  ClusterMissing  warning       cluster payroll MISSING: two heartbeats are missing
-            2021-05-21T19:34:00Z  ClusterMissing  no: silenced  cluster payroll MISSING: two heartbeats are missing
+            2021-05-21T19:34:00Z  ClusterUnknown  -             cluster payroll is unknown: one heartbeat is missing
+            2021-05-21T19:34:00Z  ClusterUnknown  warning       cluster payroll is unknown: two heartbeats are missing
+            2021-05-21T19:34:00Z  ClusterUnknown  no: silenced  cluster payroll is unknown: two heartbeats are missing
         "#]].assert_eq(&table(&[late.clone(), warning, suppressed], FleetFormat::Table).text());
         expect![[r#"
             {
@@ -115,7 +115,7 @@ pub(super) mod tests {
               "id": "01F66XKZ000000000000000007",
               "incident": null,
               "index": 9,
-              "message": "cluster payroll LATE: one heartbeat is missing",
+              "message": "cluster payroll is unknown: one heartbeat is missing",
               "previous": "",
               "principal": "",
               "region": "",
@@ -124,7 +124,7 @@ pub(super) mod tests {
               "suppressed": "",
               "tier": "",
               "time": "2021-05-21T19:34:00Z",
-              "type": "ClusterLate"
+              "type": "ClusterUnknown"
             }
         "#]]
         .assert_eq(&format!("{:#}\n", output::to_json(event_json(&late))));

@@ -242,22 +242,22 @@ mod tests {
         check(
             FleetFormat::Table,
             expect![[r#"
-                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        REASON
-                lab      LOST     5       6h04m ago   -                  -       2.11.6   -           5 heartbeats are missing
-                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  1 heartbeat is missing, silenced
-                web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -
-                =new     -        0       -           -                  -       -        -           -
+                ID       STATE    LAST BEAT   REGION  VERSION  TIER        REASON
+                lab      unknown  6h04m ago   -       2.11.6   -           unknown: no heartbeat
+                payroll  unknown  1h21m ago   eu      2.11.6   production  unknown: no heartbeat, silenced for another 2h00m
+                web      up       10m00s ago  -       2.11.6   -           -
+                =new     unknown  -           -       -        -           unknown: no heartbeat since the registration
                 4 of 7 clusters
             "#]],
         );
         check(
             FleetFormat::Wide,
             expect![[r#"
-                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        LABELS              INTERVAL         SILENCE        AUTH  MANAGED  ADDRESS               REASON
-                lab      LOST     5       6h04m ago   -                  -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://lab:30650      5 heartbeats are missing
-                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  env=prod,team=data  1h00m (learned)  ends in 2h00m  off   no       grpc://payroll:30650  1 heartbeat is missing, silenced
-                web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://web:30650      -
-                =new     -        0       -           -                  -       -        -           -                   -                -              off   no       -                     -
+                ID       STATE    LAST BEAT   REGION  VERSION  TIER        LABELS              INTERVAL      SILENCE        AUTH  MANAGED  ADDRESS               REASON
+                lab      unknown  6h04m ago   -       2.11.6   -           -                   1h (default)  -              off   no       grpc://lab:30650      unknown: no heartbeat
+                payroll  unknown  1h21m ago   eu      2.11.6   production  env=prod,team=data  1h (learned)  ends in 2h00m  off   no       grpc://payroll:30650  unknown: no heartbeat, silenced for another 2h00m
+                web      up       10m00s ago  -       2.11.6   -           -                   1h (default)  -              off   no       grpc://web:30650      -
+                =new     unknown  -           -       -        -           -                   -             -              off   no       -                     unknown: no heartbeat since the registration
                 4 of 7 clusters
             "#]],
         );
@@ -307,7 +307,7 @@ mod tests {
                       },
                       "last_heartbeat": "2021-05-21T18:19:00Z",
                       "license_pending": false,
-                      "liveness": "",
+                      "liveness": "unknown",
                       "liveness_since": null,
                       "maintenance_name": "",
                       "maintenance_reason": "",
@@ -366,7 +366,7 @@ mod tests {
                     team: data
                   last_heartbeat: "2021-05-21T18:19:00Z"
                   license_pending: false
-                  liveness: ""
+                  liveness: unknown
                   liveness_since: null
                   maintenance_name: ""
                   maintenance_reason: ""

@@ -221,7 +221,7 @@ fn new_receivers_get_the_open_incidents_that_match() {
     };
     expect!["[1, 1, 0, 0]"].assert_eq(&queues(&replica));
     replica.run_line("at=12 evaluate term=1 a as=internal");
-    expect!["[2, 2, 0, 0]"].assert_eq(&queues(&replica));
+    expect!["[2, 2, 1, 0]"].assert_eq(&queues(&replica));
 }
 
 #[test]
@@ -453,7 +453,7 @@ fn an_end_without_a_recovery_has_its_cause() {
         "{LOST}200 attributes a muted=yes until=15600 reason=moving\n\
          270 attributes a maintenance=18000\n310 attributes a tier=test"
     );
-    expect!["incident 1 (cluster a) ends without a recovery after 3h19m: the cluster was muted for 1h00m: moving"]
+    expect!["incident 1 (cluster a) ends without a recovery after 3h19m: the cluster is silenced for 1h: moving"]
     .assert_eq(&ends(&monitored(&script, 311)).join("\n"));
 }
 

@@ -34,8 +34,8 @@ fn problems_open_and_end_incidents() {
         replica a: repair it
         repair it
         nobody can sign in through the connector company
-        incident 2 (ReplicaProblem) is resolved after 10s: the problem has ended
-        incident 1 (ReplicaProblem a) ends without a recovery after 10s: the replica was removed"#]]
+        incident 2 (replica problem) is resolved after 10s: the problem has ended
+        incident 1 (replica problem a) ends without a recovery after 10s: the replica was removed"#]]
     .assert_eq(&sentences.join("\n"));
 }
 

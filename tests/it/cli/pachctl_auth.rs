@@ -166,9 +166,9 @@ async fn d49_auth_output_matches_pachctl() {
         internal:auth-server: [clusterAdmin]
         pach:root: [clusterAdmin]
         $ auth set cluster repoReader,repoOwner robot:r
-        2| Set the roles of robot:r to repoReader,repoOwner at SERVER.
+        2| robot:r has got repoOwner, repoReader at SERVER.
         E$ auth set enterprise licenseAdmin robot:b
-        2| Set the roles of robot:b to licenseAdmin at SERVER.
+        2| robot:b has got licenseAdmin at SERVER.
         E$ auth get enterprise
         allClusterUsers: [projectCreator]
         internal:auth-server: [clusterAdmin]
@@ -176,7 +176,7 @@ async fn d49_auth_output_matches_pachctl() {
         robot:b: [licenseAdmin]
         robot:r: [repoOwner repoReader]
         E$ auth set enterprise none robot:b
-        2| Set the roles of robot:b to none at SERVER.
+        2| robot:b has lost licenseAdmin at SERVER.
         $ auth set cluster nonsense robot:r
         2| unknown role "nonsense"
         2|   try:   one of these roles: accessViewer, clusterAdmin, debugger, fleetViewer, identityAdmin, idpAdmin, licenseAdmin, lokiLogReader, oidcAppAdmin, onCall, pachdLogReader, projectCreator, projectOwner, projectViewer, projectWriter, repoOwner, repoReader, repoWriter, robotUser, secretAdmin

@@ -83,7 +83,9 @@ async fn idp_output_matches_pachctl() {
         {}
 
         E$ idp set-config
-        2| warning: ignoring unknown settings: other
+        2| unable to parse config: unknown settings: other
+        exit 1
+        E$ idp set-config
         2| Stored the settings of the identity provider at SERVER.
         E$ idp get-config
         id_token_expiry: 24h

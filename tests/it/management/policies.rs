@@ -65,6 +65,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
+        * Warning: group:data is unknown: no member has signed in yet
         2| server: SERVER (context test)
         $ policy list
         no policies
@@ -78,6 +79,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
+        * Warning: group:data is unknown: no member has signed in yet
         policy readers is set, but has no effect in 1 of its 2 clusters, until an agent manages them
           try: muster cluster list --managed=false
         2| server: SERVER (context test)

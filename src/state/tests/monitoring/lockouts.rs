@@ -41,11 +41,12 @@ fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
             2    ClusterUpdated: cluster a updated: sets secret
             5    ClusterSecretRejected: a heartbeat for cluster a had a wrong secret
             5    ClusterMissing: cluster a is down: registration; its secret was replaced and is rejected: register it again [warning]
-            15   ClusterLost: cluster a is down: registration; its secret was replaced and is rejected: register it again [warning]
+            8    ClusterMissing: cluster a is down: registration; its secret was replaced and is rejected: register it again [critical]
+            15   ClusterLost: cluster a is down: registration; its secret was replaced and is rejected: register it again
             20   ClusterUpdated: cluster a updated: sets secret
             20   ClusterUpdated: cluster a updated: sets secret
-            21   ClusterRecovered: cluster a is back after 16m00s: it is up again
-            24   ClusterRecovered: cluster a is back after 16m00s: it is up again [info]
+            21   ClusterRecovered: cluster a is back after 16m: it is up again
+            24   ClusterRecovered: cluster a is back after 16m: it is up again [info]
             30   ClusterSecretRejected: a heartbeat for cluster a had a wrong secret [warning]
         "#]],
     );

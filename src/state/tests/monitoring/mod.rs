@@ -314,23 +314,23 @@ fn problems_in_maintenance_are_notified_after_its_end() {
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             2    ClusterFirstHeartbeat: cluster b sent the first heartbeat
             3    ClusterUpdated: cluster b updated: region eu
-            9    MaintenanceStarted: maintenance of a started for 4h51m
-            9    ClusterUpdated: cluster a updated: maintenance for 4h51m
-            10   MaintenanceStarted: maintenance upgrade of region=eu started for 4h00m
-            10   MaintenanceStarted: maintenance unused of region=us started for 4h00m
-            20   MaintenanceEnded: maintenance unused of region=us ended
+            9    MaintenanceStarted: silence of a started for 4h51m
+            9    ClusterUpdated: cluster a updated: silence for 4h51m
+            10   MaintenanceStarted: silence upgrade of region=eu started for 4h
+            10   MaintenanceStarted: silence unused of region=us started for 4h
+            20   MaintenanceEnded: silence unused of region=us ended
             77   ClusterLate: cluster a is unknown: one heartbeat is missing
             77   ClusterLate: cluster b is unknown: one heartbeat is missing
             137  ClusterMissing: cluster a is unknown: two heartbeats are missing [maintenance]
             137  ClusterMissing: cluster b is unknown: two heartbeats are missing [maintenance]
             197  ClusterLost: cluster a is unknown: three heartbeats are missing [maintenance]
             197  ClusterLost: cluster b is unknown: three heartbeats are missing [maintenance]
-            250  MaintenanceEnded: maintenance upgrade of region=eu ended
-            300  MaintenanceEnded: maintenance of a ended
-            317  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
-            317  ClusterLost: cluster a is unknown: 5 heartbeats are missing [warning]
-            317  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
-            317  ClusterLost: cluster b is unknown: 5 heartbeats are missing [warning]
+            250  MaintenanceEnded: silence upgrade of region=eu ended
+            300  MaintenanceEnded: silence of a ended
+            317  MaintenanceOverrun: cluster a had a problem at the end of a silence
+            317  ClusterLost: cluster a is unknown: 5 heartbeats are missing [critical]
+            317  MaintenanceOverrun: cluster b had a problem at the end of a silence
+            317  ClusterLost: cluster b is unknown: 5 heartbeats are missing [critical]
         "#]],
     );
 }
@@ -395,8 +395,8 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
             77   ClusterLate: cluster near is unknown: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d)
             77   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused until one arrives [critical]
             137  ClusterMissing: cluster near is unknown: two heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
-            197  ClusterLost: cluster near is unknown: three heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
-            257  ClusterUnobserved: cluster far is unknown: no heartbeat for 4h15m, in which it may not have reached Muster [warning]
+            197  ClusterLost: cluster near is unknown: three heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [critical]
+            257  ClusterUnobserved: cluster far is unknown: no heartbeat for 4h15m, in which it may not have reached Muster [critical]
             400  RegionReconnected: region us is connected again after 6h10m [info]
             400  MemberUnreachable: replica d does not respond to the leader [warning]
             475  ClusterLate: cluster far is unknown: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (d)
@@ -484,8 +484,8 @@ fn the_agent_reports_problems_of_its_cluster() {
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             4    ClusterLate: cluster a is down: pachd; the agent runs, but reports: down
             6    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down
-            7    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down [warning]
-            8    ClusterRecovered: cluster a is back after 4m00s: it is up again
+            7    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down [critical]
+            8    ClusterRecovered: cluster a is back after 4m: it is up again
         "#]],
     );
 }
