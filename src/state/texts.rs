@@ -20,7 +20,10 @@ pub(crate) fn sanitized(text: &str, bytes_max: usize) -> String {
 pub fn duration_words(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (large, small) = match seconds {
-        0..60 => return format!("{}s", duration.as_secs_f64()),
+        0..60 => {
+            let fraction = format!(".{:03}", duration.subsec_millis());
+            return format!("{seconds}{}s", fraction.trim_end_matches('0').trim_end_matches('.'));
+        }
         60..3600 => (format!("{}m", seconds / 60), (seconds % 60, "s")),
         3600..172_800 => (format!("{}h", seconds / 3600), (seconds % 3600 / 60, "m")),
         _ => {

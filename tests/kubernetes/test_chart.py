@@ -204,7 +204,9 @@ def test_the_root_token_activates_auth_with_a_later_license():
 
 def test_a_new_load_balancer_needs_auth_or_an_explicit_choice():
     balancer = {"service": {"type": "LoadBalancer"}}
-    for values in (balancer, {"sharedPort": balancer | {"enabled": True}}):
+    ingress = {"enabled": True, "host": "muster.example", "tls": {"secretName": "tls"}}
+    routed = {"sharedPort": {"enabled": True}, "ingress": ingress}
+    for values in (balancer, {"sharedPort": balancer | {"enabled": True}}, routed):
         with pytest.raises(RenderError, match="without auth"):
             render(values)
         render(values, flags=["--is-upgrade"])

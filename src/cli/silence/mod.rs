@@ -20,6 +20,7 @@ use muster_views::cluster::Cluster;
 use muster_views::shell::quote;
 use muster_views::silences::shown_name;
 use prost_types::Timestamp;
+use std::collections::BTreeSet;
 
 use self::create::Create;
 use self::end::End;
@@ -146,9 +147,16 @@ async fn fetch_listing(server: &Server, name: &str) -> Result<Silences, Failure>
 
 async fn unknown_silence(server: &Server, name: &str) -> Failure {
     let all = fetch(server, "").await.unwrap_or_default().silences;
-    if let Some(other) = all.iter().find(|it| shown_name(it) == name && !it.author.is_empty()) {
-        return Failure::new(format!("the silence {name:?} belongs to {}", other.author))
-            .hint(format!("if you mean that one, add --author {}", quote(&other.author)));
+    let named = all.iter().filter(|it| shown_name(it) == name && !it.author.is_empty());
+    let authors = Vec::from_iter(named.map(|it| it.author.as_str()).collect::<BTreeSet<_>>());
+    if !authors.is_empty() {
+        let failure = Failure::new(format!(
+            "the silence {name:?} belongs to {}",
+            authors.join(", and another to ")
+        ));
+        let hint =
+            |author: &&str| format!("if you mean that of {author}, add --author {}", quote(author));
+        return authors.iter().map(hint).fold(failure, Failure::hint);
     }
 
     let names: Vec<String> = all.iter().map(|it| shown_name(it).to_owned()).collect();

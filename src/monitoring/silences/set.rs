@@ -9,7 +9,8 @@ use muster_state::rejection::invalid;
 
 use super::{Change, Choice, Length, Sender, SilencePlan, part_for};
 
-pub const RECURRING_NAME: &str = "a recurring maintenance already has this name; use another name, or delete that maintenance first";
+pub const RECURRING_NAME: &str =
+    "a recurring silence already has this name; use another name, or delete that silence first";
 
 /// What a request gives to a silence. `None` keeps a setting.
 #[derive(Debug)]

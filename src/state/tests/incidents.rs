@@ -274,9 +274,9 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_with_the_next_mi
         assert_eq!(timelines(&replica), incidents);
         let of = if ids.is_empty() { "all clusters" } else { ids };
         let events = [
-            format!("150 maintenance m of {of} started for 1h40m"),
-            "250 cluster a had a problem at the end of the maintenance".to_owned(),
-            format!("250 maintenance m of {of} ended"),
+            format!("150 silence m of {of} started for 1h40m"),
+            "250 cluster a had a problem at the end of a silence".to_owned(),
+            format!("250 silence m of {of} ended"),
         ];
         assert_eq!(maintenance_events(&replica), events);
         assert!(replica.state.monitoring().planned_silences().get("m").is_none());
@@ -316,7 +316,7 @@ fn an_occurrence_can_be_ended_and_a_schedule_deleted() {
     assert!(replica.run_line("maintenance-end m").contains("not running"));
     let replica = monitored(&format!("{script}\n370 maintenance-end m delete=yes"), 500);
     let expected = [120, 180, 240, 250, 360, 370].map(|minute| {
-        let what = if minute % 120 == 0 { "started for 1h00m" } else { "ended" };
+        let what = if minute % 120 == 0 { "started for 1h" } else { "ended" };
         format!("{minute} maintenance m of all clusters {what}")
     });
     assert_eq!(maintenance_events(&replica), expected);
@@ -332,7 +332,7 @@ fn occurrences_start_and_end_while_the_group_is_down() {
         (is_in_maintenance(&replica, "a"), maintenance_events(&replica))
     };
     assert_eq!(after_outage(100, 200), (false, vec![]));
-    let late = "630 maintenance m of all clusters started for 30m00s".to_owned();
+    let late = "630 silence m of all clusters started for 30m".to_owned();
     assert_eq!(after_outage(100, 630), (true, vec![late.clone()]));
     let (is_silenced, events) = after_outage(125, 630);
     assert!(is_silenced && events[1].ends_with("ended") && events[2] == late, "{events:#?}");
@@ -349,7 +349,7 @@ fn a_replaced_maintenance_ends_and_ignores_the_occurrences_of_its_predecessor() 
     let mut replica = monitored(&script, 126);
     assert!(!is_in_maintenance(&replica, "a") && is_in_maintenance(&replica, "b"));
     replica.run_line("maintenance m b schedule=@daily for=60 start=86400 end=86460");
-    assert_eq!(maintenance_events(&replica).last().unwrap(), "126 maintenance m of b ended");
+    assert_eq!(maintenance_events(&replica).last().unwrap(), "126 silence m of b ended");
     replica.run_line("at=86500 evaluate next=m previous=7200 start=86490 as=internal");
     assert!(!is_in_maintenance(&replica, "b"));
     replica.run_line("evaluate next=m previous=86400 start=86490 as=internal");
@@ -429,7 +429,7 @@ fn a_restored_schedule_continues_at_the_time_of_the_restore() {
             replica.now = 720 * 60;
             evaluate(&mut replica, 1);
             let events = maintenance_events(&replica);
-            assert!(events.last().unwrap().ends_with("started for 1h00m"), "{events:#?}");
+            assert!(events.last().unwrap().ends_with("started for 1h"), "{events:#?}");
         }
     }
 }
@@ -442,10 +442,10 @@ fn an_occurrence_that_two_leaders_send_starts_once() {
         replica.run_line(&format!("at={at} evaluate term={term} {next} as=internal"));
     }
     let expected = [
-        "120 maintenance m of all clusters started for 1h00m",
-        "240 maintenance m of all clusters ended",
-        "240 maintenance m of all clusters started for 1h00m",
-        "300 maintenance m of all clusters ended",
+        "120 silence m of all clusters started for 1h",
+        "240 silence m of all clusters ended",
+        "240 silence m of all clusters started for 1h",
+        "300 silence m of all clusters ended",
     ];
     assert_eq!(maintenance_events(&replica), expected);
 }

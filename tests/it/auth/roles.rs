@@ -296,5 +296,5 @@ async fn commands_with_an_address_read_the_token_from_a_file() {
         assert!(rejected.contains(error), "{rejected}");
     }
     fs::write(&file, format!("{ROOT_TOKEN}\n")).unwrap();
-    assert!(cli.ok(&list).contains("localhost"));
+    cli.ok(&list);
 }

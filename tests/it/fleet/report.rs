@@ -146,5 +146,5 @@ async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
         (cluster["muted"] == false && cluster["suppressed"] == false).then_some(cluster)
     });
     assert!(ended["muted_until"].is_null(), "{ended}");
-    assert!(ended["events"].as_array().unwrap().iter().any(|it| it["incident"].is_u64()));
+    assert_eq!(run_json(&cli, "incident list --cluster a")["incidents"][0]["state"], "open");
 }

@@ -65,7 +65,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
         .find_map(|it| it["pachd_address"].as_str().map(str::to_owned));
     let login = ["login", &address.unwrap(), "--job", "deploy"];
     assert!(job.ok(&login).contains("user:deploy@jobs.muster.invalid"));
-    assert!(job.ok(&["cluster", "list"]).contains("HEALTH"));
+    assert!(job.ok(&["cluster", "list"]).contains("STATE"));
     assert!(job.fails(&["auth", "get-robot-token", "x"]).contains("not authorized"));
 
     let token = |cluster| ["token", "--job", "deploy", "--cluster", cluster];

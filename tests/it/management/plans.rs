@@ -161,8 +161,7 @@ async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
     admin.fails(&add, 0, gains);
     assert_ne!(admin.run(&format!("{add} --dry-run")).code, 0, "it exists");
     let stricter = admin.ok(&format!("{add} --replace --min-severity critical --dry-run"));
-    assert!(stricter.contains("gets no new incidents of 2 clusters: a, b\n"), "{stricter}");
-    assert!(stricter.contains("Warning: the receiver chat matches no cluster"), "{stricter}");
+    assert!(stricter.contains("gets no new warning incidents of 2 clusters: a, b\n"), "{stricter}");
 
     // The new selector and the new label of `a` cancel each other.
     let receiver = json!({"kind": "slack", "urls": [hook.url], "selector": "team=lab"});

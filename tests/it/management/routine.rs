@@ -263,11 +263,17 @@ async fn a_value_that_no_cluster_has_causes_a_warning() {
         ("silence create s --region EU,us --for 1h --yes", region),
         ("policy create p --region EU,us --group g --role repoReader --yes", region),
         ("cluster list --tier te", r#"the tier "te"; the closest is "test""#),
-        ("incident list --cluster A", r#"registered as "A"; the closest ID is "a""#),
-        ("cluster events --cluster a,x", r#"no cluster is registered as "x""#),
     ] {
         let ran = admin.run(command);
         assert!(ran.code == 0 && ran.err.contains(warning), "{command}: {ran:?}");
+    }
+    admin.fails("incident list --cluster A", 1, r#"registered as "A"; the closest ID is "a""#);
+    for command in ["cluster events", "cluster list", "audit list"] {
+        admin.fails(
+            &format!("{command} --cluster typo"),
+            1,
+            r#"no cluster is registered as "typo""#,
+        );
     }
     // This report fails anyway, because the clusters have no agents.
     assert!(admin.run("access list --region EU,us").err.contains(region));

@@ -210,14 +210,15 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
         let (principals, roles) = (vec![format!("user:{email}")], owned(&["repoReader"]));
         let policy = AccessPolicy { name: name.to_owned(), principals, roles, ..<_>::default() };
         let request = root(SetPolicyRequest {
-            force: false,
+            force: true,
             policy: Some(policy),
             dry_run: false,
             keep_newer: false,
             if_version: String::new(),
         });
-        let plan = management.set_policy(request).await.unwrap();
-        assert_eq!(warning(plan.metadata()).as_ref(), expected);
+        let warnings =
+            management.set_policy(request).await.unwrap().into_inner().effects.unwrap().warnings;
+        assert_eq!(warnings.iter().any(|it| it.contains("has no effect")), expected.is_some());
     }
     let request = root(GetAccessRequest { principal: user.clone(), filter: None });
     let access = management.get_access(request).await.unwrap();

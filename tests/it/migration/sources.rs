@@ -63,7 +63,8 @@ fn assert_fails(ran: &CommandOutput, code: i32, text: &str) {
 #[track_caller]
 fn assert_listed(ran: &CommandOutput, what: &str, reason: &str) {
     let is_listed = ran.out.lines().any(|line| line.starts_with(what) && line.contains(reason));
-    assert!(ran.code == 0 && is_listed, "{what}: {ran:?}");
+    // Only a run that writes fails for skipped items.
+    assert!([0, 7].contains(&ran.code) && is_listed, "{what}: {ran:?}");
 }
 
 /// Starts a replica from the file `migrated.snap`.
@@ -364,7 +365,7 @@ async fn the_databases_are_imported_into_a_running_group() {
 
     // Without a data key, the group rejects the secrets of the identity provider.
     let partial = migrate(&cli, &postgres, &["--import", "--yes", &address]);
-    assert_fails(&partial, 0, "imported into");
+    assert_fails(&partial, 7, "has skipped 5 item(s)");
     for what in ["OIDC client emea", "connector hub", "login configuration"] {
         assert_listed(&partial, what, "the group has no data key");
     }
@@ -556,7 +557,7 @@ async fn the_api_of_a_server_is_migrated_without_unknown_secrets() {
         "--license-public-key=authority",
     ]);
     let is_omitted = |line: &str| line.starts_with("cluster apac") && line.contains("is unknown");
-    assert!(ran.code == 0 && ran.out.lines().any(is_omitted), "{ran:?}");
+    assert!(ran.code == 7 && ran.out.lines().any(is_omitted), "{ran:?}");
     let root =
         ran.err.lines().find_map(|it| it.strip_prefix("new root token, store it securely: "));
     let restored = start_restored(&cli, &["--allow-mock-connectors"]);
@@ -583,7 +584,7 @@ async fn the_api_of_a_server_is_migrated_without_unknown_secrets() {
     let ran = migrate(&["--from-token-file=root", "--import", "-y", &address, "--token-file=root"]);
     let is_kept =
         |line: &str| line.starts_with("role binding robot:ci") && line.contains("is kept");
-    assert!(ran.code == 0 && ran.out.lines().any(is_kept), "{ran:?}");
+    assert!(ran.code == 7 && ran.out.lines().any(is_kept), "{ran:?}");
     assert_eq!(who_am_i(&group.client(0), &robot).await.unwrap().username, "robot:ci");
     assert!(
         root_cli(&group, 0).ok(&["auth", "get", "enterprise"]).contains("robot:ci: [debugger]")

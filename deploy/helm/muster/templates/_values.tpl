@@ -148,10 +148,11 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 
 {{/* Auth needs a license. Only an installation is refused, because a running group may have got one by hand. */}}
 {{- define "muster.validateExposure" -}}
-{{- $isShared := and (include "muster.hasSharedPort" .) (eq .Values.sharedPort.service.type "LoadBalancer") -}}
+{{- $isRouted := or .Values.ingress.enabled .Values.gateway.enabled -}}
+{{- $isShared := and (include "muster.hasSharedPort" .) (or $isRouted (eq .Values.sharedPort.service.type "LoadBalancer")) -}}
 {{- $isSeparate := and (not .Values.sideBySide) (eq .Values.service.type "LoadBalancer") -}}
 {{- if and (or $isShared $isSeparate) (include "muster.awaitsLicense" .) -}}
-  {{- fail "a LoadBalancer would publish a server without auth: set license.key, or add the LoadBalancer after you have activated a license" -}}
+  {{- fail "a LoadBalancer, an Ingress or a Gateway would publish a server without auth: set license.key, or add it after you have activated a license" -}}
 {{- end -}}
 {{- end -}}
 
