@@ -33,7 +33,7 @@ pub(crate) fn receivers_of(state: &State, id: &str, cluster: &Cluster) -> Vec<St
     told.map(|it| name_of(it).to_owned()).collect()
 }
 
-/// The number of clusters whose outage the receiver gets; `None` for a watchdog.
+/// The number of clusters whose outage the receiver gets; `None` for a watchdog, and during a pause.
 pub(crate) fn count_clusters(state: &State, receiver: &ReceiverRecord) -> Option<u64> {
     let route = Route::of(receiver)?;
     Some(clusters(state).map(|(id, cluster)| u64::from(route.gets_loss_of(id, cluster))).sum())

@@ -4,6 +4,7 @@ use pulldown_cmark::{CowStr, Event, HeadingLevel, Tag, TagEnd};
 
 use crate::Section;
 use crate::links::{Target, resolve};
+use crate::tables::with_labels;
 
 impl Section {
     /// `base` is the URL at which `docs/` is served. A link to any other file of the repository
@@ -46,7 +47,7 @@ impl Section {
         }
 
         let mut html = String::new();
-        pulldown_cmark::html::push_html(&mut html, events.into_iter());
+        pulldown_cmark::html::push_html(&mut html, with_labels(events).into_iter());
         html
     }
 

@@ -6,6 +6,7 @@ mod html;
 mod links;
 mod search;
 mod section;
+mod tables;
 mod terminal;
 
 use std::sync::OnceLock;

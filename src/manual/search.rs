@@ -18,6 +18,15 @@ const REPETITIONS_MAX: usize = 4;
 /// These pages mention nearly every word, so the guides come before them.
 const SECONDARY_PAGES: [&str; 3] = ["reference/api.md", "reference/cli.md", CHANGELOG_PAGE];
 
+/// Nearly every section has these, so they would only favor long ones.
+#[rustfmt::skip]
+const COMMON_WORDS: [&str; 24] = [
+    "a", "an", "and", "are", "be", "can", "do", "does", "for", "has", "have", "how", "i", "in", "is", "it",
+    "my", "no", "not", "of", "on", "the", "to", "what",
+];
+/// At the edges of a word, these belong to the sentence. Others, such as `$` and `-`, may be part of a name.
+const PUNCTUATION: [char; 13] = ['"', '\'', '`', '“', '”', '.', ',', ':', ';', '?', '!', '(', ')'];
+
 #[derive(Clone, Debug)]
 pub struct Hit {
     pub section: &'static Section,
@@ -35,14 +44,16 @@ struct Entry {
     lowercase_text: String,
 }
 
-/// The best hits first. A section that has more of the words is always better.
-pub fn search(query: &str) -> Vec<Hit> {
+/// The best hits first. Those are the `runbooks` with these headings, which the caller knows to answer
+/// the query, and then the sections that have the most of its words.
+pub fn search(query: &str, runbooks: &[&str]) -> Vec<Hit> {
     static ENTRIES: OnceLock<Vec<Entry>> = OnceLock::new();
     let entries = ENTRIES.get_or_init(|| Page::all().flat_map(entries_of).collect());
 
     let query = query.to_lowercase();
-    let stems: Vec<&str> = query.split_whitespace().take(WORDS_MAX).map(stem).collect();
-    let mut found: Vec<_> = entries.iter().filter_map(|it| Some((it.rank(&stems)?, it))).collect();
+    let stems = stems_of(&query);
+    let mut found: Vec<_> =
+        entries.iter().filter_map(|it| Some((it.rank(&stems, runbooks)?, it))).collect();
     found.sort_by_key(|(rank, _)| Reverse(*rank));
 
     let hit = |entry: &'static Entry| Hit {
@@ -51,6 +62,13 @@ pub fn search(query: &str) -> Vec<Hit> {
         excerpt: entry.excerpt(&stems),
     };
     found.into_iter().take(HITS_MAX).map(|(_, entry)| hit(entry)).collect()
+}
+
+fn stems_of(query: &str) -> Vec<&str> {
+    let words = query.split_whitespace().map(|word| word.trim_matches(PUNCTUATION));
+    let words = words.map(|word| word.strip_suffix("'s").unwrap_or(word));
+    let telling = words.filter(|word| !word.is_empty() && !COMMON_WORDS.contains(word));
+    telling.take(WORDS_MAX).map(stem).collect()
 }
 
 /// Lets `ports` find `port`, and `sizing` find `sizes`.
@@ -89,23 +107,28 @@ fn entries_of(page: Page) -> Vec<Entry> {
 /// A greater rank is better, and earlier fields decide first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    /// The position among the runbooks that the caller has named.
+    as_runbook: Option<Reverse<usize>>,
     words: usize,
     is_primary: bool,
     score: usize,
 }
 
 impl Entry {
-    /// None if the entry has none of the words.
-    fn rank(&self, stems: &[&str]) -> Option<Rank> {
+    /// None if the entry has none of the words, and is none of the `runbooks`.
+    fn rank(&self, stems: &[&str], runbooks: &[&str]) -> Option<Rank> {
+        let is_named =
+            |heading: &&str| self.section.page.has_runbooks() && self.section.heading == *heading;
+        let as_runbook = runbooks.iter().position(is_named).map(Reverse);
         let is_primary = !SECONDARY_PAGES.contains(&self.section.page.path);
-        let mut rank = Rank { words: 0, is_primary, score: 0 };
+        let mut rank = Rank { as_runbook, words: 0, is_primary, score: 0 };
         for stem in stems {
             let score = HEADING_WEIGHT * occurrences(&self.lowercase_heading, stem)
                 + occurrences(&self.lowercase_text, stem);
             rank.words += usize::from(score > 0);
             rank.score += score;
         }
-        (rank.words > 0).then_some(rank)
+        (rank.words > 0 || as_runbook.is_some()).then_some(rank)
     }
 
     fn excerpt(&self, stems: &[&str]) -> String {
@@ -139,21 +162,30 @@ mod tests {
         for (query, page) in [
             ("ports firewall", "reference/deployment.md"),
             ("sizing", "adoption.md"),
+            ("air gap", "adoption.md"),
             ("Read-only access", "guides/console.md"),
             ("silence", "guides/silences.md"),
             ("lost majority", "runbooks/recovery.md"),
             ("disk_full", "runbooks/problems.md"),
         ] {
             let pages: Vec<_> =
-                search(query).iter().take(3).map(|it| it.section.page.path).collect();
+                search(query, &[]).iter().take(3).map(|it| it.section.page.path).collect();
             assert!(pages.contains(&page), "{query}: {pages:?}");
         }
     }
 
     #[test]
+    fn punctuation_and_common_words_do_not_count() {
+        assert_eq!(
+            stems_of("what is \"no quorum\"? the license's --flag"),
+            ["quorum", "license", "--flag"]
+        );
+    }
+
+    #[test]
     fn hidden_commands_and_empty_queries_find_nothing() {
         crate::load(muster_manual_files::FILES);
-        assert!(search("$MANUAL").is_empty());
-        assert!(search("  ").is_empty());
+        assert!(search("$MANUAL", &[]).is_empty());
+        assert!(search("  ", &[]).is_empty());
     }
 }

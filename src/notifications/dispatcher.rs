@@ -23,7 +23,7 @@ use muster_log::{
 };
 use muster_state::incidents::Incident;
 use muster_state::incidents::Recipient;
-use muster_state::notifications::name_of;
+use muster_state::notifications::{is_paused, name_of};
 use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
@@ -104,7 +104,8 @@ impl Dispatcher {
             self.idle.last_event == last_event && !clock.has_passed(self.idle.time, INTERVAL_MIN);
         let is_rate_limited =
             kind_of(receiver) == ReceiverKind::Teams && !self.cards.allows(receiver, now);
-        if receiver.disabled || self.is_paused(receiver, now) || is_idle || is_rate_limited {
+        let is_off = receiver.disabled || is_paused(receiver);
+        if is_off || self.is_delayed(receiver, now) || is_idle || is_rate_limited {
             return Plan::default();
         }
 
@@ -147,7 +148,7 @@ impl Dispatcher {
     }
 
     /// Whether nothing may be sent now, not even the remaining deliveries of a plan.
-    pub fn is_paused(&self, receiver: &ReceiverRecord, now: LogTime) -> bool {
+    pub fn is_delayed(&self, receiver: &ReceiverRecord, now: LogTime) -> bool {
         now < self.paused_until.max(receiver.paused_until())
     }
 

@@ -32,6 +32,7 @@ mod smtp;
 pub mod summary;
 mod teams;
 mod text;
+pub mod titles;
 pub mod webhook_secret;
 
 pub use email::is_email_address;

@@ -3,6 +3,7 @@
 use muster_log::{DowntimeCause, FleetEventKind as Kind};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::events::{Certificate, Details, Event, OutageStage};
+use muster_state::fleet::count_licensed_clusters;
 use muster_state::fleet::health::conditions;
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::{self, event_sentence, silent_sender_note};
@@ -222,6 +223,14 @@ impl ProblemDescription {
             return "the leader gets responses again, and the incident stays open until the link is \
                     stable"
                 .to_owned();
+        }
+        // The event has only the limit at its time.
+        if incident.is_open() && incident.current_problem().kind() == Kind::QuotaNear {
+            let clusters = count_licensed_clusters(state.fleet(), state.enterprise());
+            return format!(
+                "the number of clusters is {clusters}, and the limit is {}",
+                state.cluster_limit()
+            );
         }
         ProblemDescription::sentence(incident, incident.current_problem(), now)
     }

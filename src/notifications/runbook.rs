@@ -4,6 +4,8 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Runbook(pub &'static str);
 
+pub const LOST_MAJORITY: Runbook = Runbook("Loss of the majority");
+
 impl Runbook {
     pub fn title(self) -> &'static str {
         self.0

@@ -92,7 +92,7 @@ impl Summary {
             Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),
             Kind::LicenseExpired => ("The license has expired".to_owned(), part(License)),
             Kind::ServerUnregistered => ("Muster refuses all users except administrators".to_owned(), part(License)),
-            Kind::QuotaNear => ("The license's cluster limit is almost reached".to_owned(), part(License)),
+            Kind::QuotaNear => ("The license's cluster limit is near or reached".to_owned(), part(License)),
             Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
             Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
             Kind::RestoreQuarantined => ("A restore is waiting for confirmation".to_owned(), part(Backups)),
@@ -106,52 +106,19 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use muster_log::{IncidentChange, IncidentKind};
+    use muster_log::IncidentKind;
     use muster_replica::health::{HealthProblem, ProblemKind};
     use muster_state::events::{all_kinds, kind_name};
-    use muster_state::incidents::IncidentUpdate;
 
     use super::*;
     use crate::message::{Message, Notice};
     use crate::samples::event;
     use crate::text::Text;
-
-    fn incident(kind: IncidentKind, subject: String, event: Event) -> Incident {
-        let update = IncidentUpdate::new(IncidentChange::Opened, event);
-        Incident { id: 1, kind, subject, updates: vec![update], ..Incident::default() }
-    }
-
-    fn every_incident() -> Vec<Incident> {
-        let mut incidents = Vec::new();
-        for kind in ProblemKind::ALL {
-            for replica in [Some("a"), None] {
-                let problem = HealthProblem::about(*kind, "okta", |_| "text".to_owned());
-                let event =
-                    event(Kind::ReplicaProblem, replica.unwrap_or_default(), kind.label(), "");
-                incidents.push(incident(
-                    IncidentKind::ReplicaProblem,
-                    problem.subject(replica),
-                    event,
-                ));
-            }
-        }
-
-        let is_other_problem = |kind: &Kind| {
-            let alert = ProblemDescription::of(*kind).alert;
-            !["MusterIncident", "MusterReplicaProblem"].contains(&alert)
-        };
-        for kind in all_kinds().filter(is_other_problem) {
-            let event = event(kind, "a", "", "");
-            let is_cluster = kind_name(kind).starts_with("Cluster");
-            let of = if is_cluster { IncidentKind::ClusterUnheard } else { IncidentKind::License };
-            incidents.push(incident(of, "a".to_owned(), event));
-        }
-        incidents
-    }
+    use crate::titles::{examples, opened};
 
     #[test]
     fn every_problem_has_a_title_and_a_remedy_without_an_internal_name() {
-        for incident in every_incident() {
+        for incident in examples("a") {
             let title = Summary::of(&incident).title;
             let remedy = ProblemDescription::of_incident(&incident).advice;
             assert_ne!(title, "Muster has a problem", "{incident:?}");
@@ -176,7 +143,7 @@ mod tests {
         muster_manual::load(muster_manual_files::FILES);
         let links = crate::links::Links(Some("https://m".to_owned()));
         let origin = crate::origin::Origin { links, ..Default::default() };
-        for mut incident in every_incident() {
+        for mut incident in examples("a") {
             let runbook = ProblemDescription::of_incident(&incident).runbook;
             assert_eq!(muster_manual::find(&runbook.name()).unwrap().heading, runbook.title());
 
@@ -216,7 +183,7 @@ mod tests {
             HealthProblem::about(ProblemKind::RemovalsHeld, "ad: NAME", |_| String::new());
         let event = event(Kind::ReplicaProblem, "", "removals_held", "");
         let summary =
-            Summary::of(&incident(IncidentKind::ReplicaProblem, problem.subject(None), event));
+            Summary::of(&opened(IncidentKind::ReplicaProblem, problem.subject(None), event));
         assert_eq!(summary.title, "A mass removal in the directory ad: NAME waits for approval");
         assert_eq!(summary.about, About::Directory("ad: NAME".to_owned()));
     }

@@ -218,6 +218,8 @@ pub enum Feature {
     SingleAlerts,
     /// A stall of the group excuses heartbeats, also if it is too short for an election.
     ExcusedStalls,
+    /// A receiver can be paused.
+    PausedReceivers,
     /// A policy or a planned silence stores whether a file has declared it.
     DeclaredEntries,
     /// Events and audit records call a silence a silence, and have durations without zeros.
@@ -302,6 +304,7 @@ impl Feature {
             Self::RemainingAccounts
             | Self::TokenCreators
             | Self::LockConfirmations
+            | Self::PausedReceivers
             | Self::DeclaredEntries
             | Self::EndedRegistrations
             | Self::DefaultTier

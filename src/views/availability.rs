@@ -66,6 +66,31 @@ pub fn covered_until(cluster: &ClusterReport, until: Option<Timestamp>) -> Optio
     cluster.deleted_at.into_iter().chain(until).min_by_key(|time| (time.seconds, time.nanos))
 }
 
+/// The availability of several clusters in a report that ends at `until`. Each one counts by the time
+/// that its own figure covers, so a cluster that existed for a minute hardly matters.
+pub fn total_up_ppm(clusters: &[&ClusterReport], until: Option<Timestamp>) -> Option<u32> {
+    let mut weighted: u128 = 0;
+    let mut total: u128 = 0;
+    for (up_ppm, measured_ms) in clusters.iter().filter_map(|cluster| measurement(cluster, until)) {
+        weighted += u128::from(up_ppm) * u128::from(measured_ms);
+        total += u128::from(measured_ms);
+    }
+    weighted.checked_div(total)?.try_into().ok()
+}
+
+/// The availability of a cluster, and the milliseconds that it refers to. Those exclude planned
+/// downtime and outages of Muster.
+fn measurement(cluster: &ClusterReport, until: Option<Timestamp>) -> Option<(u32, u64)> {
+    let known = cluster.availability?;
+    let ms = |duration| milliseconds(duration).unwrap_or_default();
+    let span = covered_until(cluster, until)?.seconds.abs_diff(known.since?.seconds) * 1000;
+    // The unknown time consists of the unconfirmed downtime, and of Muster's outages.
+    let excused =
+        (ms(known.unknown_time) + ms(known.confirmed_downtime)).saturating_sub(ms(known.downtime));
+    let measured = span.saturating_sub(ms(known.planned_downtime) + excused);
+    Some((known.up_ppm?, measured.max(1)))
+}
+
 /// Says so if the report lacks deleted clusters.
 pub fn forgotten_clusters(report: &ReportResponse) -> Option<String> {
     let until = rfc3339(Some(report.forgotten_until?));
@@ -152,6 +177,27 @@ mod tests {
         cluster.downtimes.drain(..2);
         cluster.outage_start = Some(at(4));
         assert_eq!(outages(&cluster), [period(4, None, "etcd")]);
+    }
+
+    #[test]
+    fn totals_weigh_each_cluster_by_its_measured_time() {
+        let at = |seconds| Some(Timestamp { seconds, nanos: 0 });
+        let cluster = |up_ppm, planned, deleted_at| ClusterReport {
+            deleted_at,
+            availability: Some(muster_proto::v1::Availability {
+                since: at(0),
+                up_ppm: Some(up_ppm),
+                planned_downtime: Some(Duration { seconds: planned, nanos: 0 }),
+                ..Default::default()
+            }),
+            ..ClusterReport::default()
+        };
+        let healthy = cluster(1_000_000, 10, None);
+        let short_lived = cluster(0, 0, at(10));
+        let unmeasured = ClusterReport::default();
+
+        assert_eq!(total_up_ppm(&[&healthy, &short_lived, &unmeasured], at(1000)), Some(990_000));
+        assert_eq!(total_up_ppm(&[&unmeasured], at(1000)), None);
     }
 
     #[test]

@@ -86,6 +86,9 @@ pub fn of_lock(status: &LockStatus) -> Urgency {
 }
 
 pub fn of_receiver(status: &ReceiverStatus) -> Urgency {
+    if status.receiver.as_ref().is_some_and(|receiver| receiver.paused) {
+        return Urgency::Pending;
+    }
     let is_failing = status.disabled
         || !status.failed.is_empty()
         || status.attempts.iter().any(|attempt| !attempt.error.is_empty())

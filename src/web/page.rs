@@ -10,7 +10,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::theme::theme;
 
-/// The only script. Without it, the user presses the button of the form.
+/// Every page with a form that changes something has this script.
+pub(super) const SUBMIT_ONCE_SCRIPT: &str = include_str!("submit_once.js");
+
+/// Without this script, the user presses the button of the form.
 pub(super) const SUBMIT_SCRIPT: &str = "document.forms[0].submit()";
 
 /// Completes a response with the HTML of `page`.
@@ -38,6 +41,8 @@ pub(super) struct Message<'a> {
     pub(super) reference: Option<&'a str>,
     /// Where the user can start a new sign-in.
     pub(super) console_url: Option<&'a str>,
+    /// Only the console's pages are certain to have the manual at their own address.
+    pub(super) manual_url: Option<&'a str>,
 }
 
 impl<'a> Message<'a> {
@@ -47,7 +52,16 @@ impl<'a> Message<'a> {
         text: &'a str,
         action: &'a str,
     ) -> Message<'a> {
-        Message { status, title, text, action, has_mark: false, reference: None, console_url: None }
+        Message {
+            status,
+            title,
+            text,
+            action,
+            has_mark: false,
+            reference: None,
+            console_url: None,
+            manual_url: None,
+        }
     }
 
     pub(super) fn response(&self) -> HttpResponse {
@@ -70,15 +84,16 @@ pub(super) fn security_headers() -> DefaultHeaders {
 /// The `Content-Security-Policy` of a page with a form. It has no `form-action`, which also applies
 /// to the redirects after the form, and the redirects of applications are unknown.
 pub(super) fn form_policy() -> (HeaderName, String) {
-    policy("")
+    policy(&script_source(SUBMIT_ONCE_SCRIPT))
 }
 
 /// As [`form_policy`], for a form with [`SUBMIT_SCRIPT`].
 pub(super) fn submitting_form_policy() -> (HeaderName, String) {
-    policy(&format!(
-        "script-src 'sha256-{}'; ",
-        BASE64_STANDARD.encode(Sha256::digest(SUBMIT_SCRIPT))
-    ))
+    policy(&script_source(SUBMIT_SCRIPT))
+}
+
+fn script_source(script: &str) -> String {
+    format!("script-src 'sha256-{}'; ", BASE64_STANDARD.encode(Sha256::digest(script)))
 }
 
 /// Allows only the theme, and what `more` allows.

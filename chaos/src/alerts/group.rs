@@ -288,7 +288,7 @@ impl<'a> Group<'a> {
                     return;
                 }
                 records.push(dispatcher.finish(&self.state, &receiver, delivery, &result, time));
-                if dispatcher.is_paused(&receiver, time) {
+                if dispatcher.is_delayed(&receiver, time) {
                     break;
                 }
             }

@@ -13,6 +13,7 @@
 //! newest backup has neither a license nor clusters, the first of either causes another backup.
 
 mod changes;
+mod integrity;
 pub mod manual;
 mod presence;
 mod rollback;

@@ -1,6 +1,7 @@
 //! Checks on every voter that the backups which the group has recorded exist, and that none is
 //! overdue. That finds deleted backups, and a directory that the hosts do not share. The listing
-//! also shows a restored copy of this group, which the leader answers with a backup.
+//! also shows a restored copy of this group, which the leader answers with a backup. The leader also
+//! checks that the newest backup is whole.
 //!
 //! A *finding* is a text that says what is wrong with one listing of the destination. `grace` is
 //! `--heartbeat-grace`, a minute by default, which also sets the pace of these checks.
@@ -18,6 +19,7 @@ use muster_state::State;
 use muster_state::events::Details;
 use tokio::time::Instant;
 
+use super::integrity::{ExaminedBackup, examine_newest};
 use super::{BackUpSoon, BackupActor, Backups};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(3);
@@ -44,6 +46,8 @@ pub(super) struct Presence {
     had_finding: bool,
     /// The copies that this process has answered with a backup.
     answered_copies: BTreeSet<u64>,
+    /// The newest backup of the last listing; `None` on a follower.
+    examined: Option<ExaminedBackup>,
 }
 
 impl Presence {
@@ -57,6 +61,7 @@ impl Presence {
             next_listing: now,
             had_finding: false,
             answered_copies: BTreeSet::new(),
+            examined: None,
         }
     }
 
@@ -128,6 +133,10 @@ impl Presence {
             );
         }
 
+        if self.examined.is_some_and(|newest| newest.is_damaged) {
+            return Some("the newest backup is damaged: check the storage, and write another one with muster backup create".to_owned());
+        }
+
         // A backup is overdue if it was already due `writing_time` ago, and still does not exist.
         let writing_time = grace * WRITING_PERIODS;
         let overdue_cutoff = backups.now().saturating_sub_unsigned(writing_time.as_secs());
@@ -164,12 +173,21 @@ impl Handler<CheckPresence> for BackupActor {
             return Box::pin(actix::fut::ready(()));
         }
 
-        let destination = &backups.options.destination;
+        let previous = self.presence.examined;
+        let verified = self.store_status.verified.map(|it| it.stored);
         let listing = async move {
-            supervisor::blocking(|| BackupStore::open(destination)).await?.list().await
+            let listed = list(backups).await;
+            let examined = match &listed {
+                Ok(stored) if server.replica.is_leader() => {
+                    examine_newest(backups, stored, previous, verified).await
+                }
+                Ok(_) | Err(_) => None,
+            };
+            (listed, examined)
         };
-        Box::pin(listing.into_actor(self).map(move |listed, this, _| {
+        Box::pin(listing.into_actor(self).map(move |(listed, examined), this, _| {
             let presence = &mut this.presence;
+            presence.examined = examined;
             if let Ok(stored) = &listed
                 && server.replica.is_leader()
                 && presence.has_new_copy(backups, stored)
@@ -191,4 +209,9 @@ impl Handler<CheckPresence> for BackupActor {
             }
         }))
     }
+}
+
+async fn list(backups: Backups) -> Result<Vec<StoredBackup>, BackupError> {
+    let destination = &backups.options.destination;
+    supervisor::blocking(|| BackupStore::open(destination)).await?.list().await
 }

@@ -142,7 +142,7 @@ impl DeliveryTask {
             self.record(&receiver, Some(record)).await;
             self.server.notifier.notify(Attempted { target: self.target.clone(), result });
 
-            if self.dispatcher.is_paused(&receiver, now) || started.elapsed() > PLAN_TIME {
+            if self.dispatcher.is_delayed(&receiver, now) || started.elapsed() > PLAN_TIME {
                 break;
             }
         }

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use muster_log::ReceiverRecord;
 use muster_notifications::message::SendError;
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
-use muster_state::notifications::{name_of, recipients_of};
+use muster_state::notifications::{is_paused, name_of, recipients_of};
 use tokio::time::Instant;
 
 use super::NotifierActor;
@@ -102,7 +102,7 @@ impl ReceiverChecks {
         }
 
         let mut due = Vec::new();
-        for receiver in server.reader.local().receivers().iter() {
+        for receiver in server.reader.local().receivers().iter().filter(|it| !is_paused(it)) {
             let problem = unreachable_problem(receiver);
             let health = self.health_mut(receiver);
             let is_suspect = health.was_unavailable
@@ -122,10 +122,10 @@ impl ReceiverChecks {
 
     fn problems(&mut self, server: &ServerContext) -> Vec<HealthProblem> {
         let state = server.reader.local();
-        self.0.retain(|name, _| state.receivers().get(name).is_some());
+        self.0.retain(|name, _| state.receivers().get(name).is_some_and(|it| !is_paused(it)));
 
         let mut problems = Vec::new();
-        for receiver in state.receivers().iter() {
+        for receiver in state.receivers().iter().filter(|it| !is_paused(it)) {
             let health = self.health_mut(receiver);
             let deliveries_work = receiver.failing_since_us == 0 && receiver.skipped_us == 0;
             if deliveries_work {

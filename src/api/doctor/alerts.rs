@@ -14,7 +14,7 @@ use muster_state::events::severity_name;
 use muster_state::fleet::OWN_ID;
 use muster_state::fleet::tiers::resembles_production;
 use muster_state::incidents::Incident;
-use muster_state::notifications::Route;
+use muster_state::notifications::{Route, is_paused};
 use muster_views::group_health::findings;
 use muster_views::shell::quote;
 
@@ -117,7 +117,8 @@ pub(super) fn sentence(mut text: String) -> String {
 }
 
 pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
-    let enabled = state.receivers().iter().filter(|receiver| !receiver.disabled);
+    let enabled =
+        state.receivers().iter().filter(|receiver| !receiver.disabled && !is_paused(receiver));
     let mut kinds = enabled.filter_map(|receiver| Some(receiver.settings.as_ref()?.kind()));
     if kinds.any(|kind| kind == ReceiverKind::Watchdog) {
         return Vec::new();

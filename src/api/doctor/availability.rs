@@ -268,7 +268,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
         .flat_map(|status| &status.problem_labels);
     if labels.any(|label| label.starts_with("backups_")) {
         findings.push(warning(
-            "A backup has failed or is missing.",
+            "A backup has failed, or is missing or damaged.",
             "Follow the advice for the backup problem listed below.",
             "",
         ));

@@ -211,7 +211,7 @@ const CHECKS: &[Check] = &[
     Check {
         name: "backups",
         subject: "Backups",
-        passed_text: "All replicas see a recent backup",
+        passed_text: "No responding replica reports a failed, missing or damaged backup",
         goal: "All replicas see a recent backup",
         find: availability::backups,
     },

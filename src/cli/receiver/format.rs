@@ -40,6 +40,7 @@ pub(super) fn settings(receiver: &NotificationReceiver) -> Settings {
         ),
         ("sender", receiver.email_from.clone()),
         ("recipients", receiver.email_to.join(",")),
+        ("state", if receiver.paused { "paused" } else { "" }.to_owned()),
     ]
 }
 
@@ -121,6 +122,9 @@ fn repeat(receiver: &NotificationReceiver) -> Option<Duration> {
 }
 
 fn last_result(status: &ReceiverStatus, url: &str, now: Option<&Timestamp>) -> String {
+    if status.receiver.as_ref().is_some_and(|receiver| receiver.paused) {
+        return "paused".to_owned();
+    }
     if status.disabled {
         return "disabled: HTTP status 410".to_owned();
     }
@@ -174,6 +178,7 @@ struct ReceiverJson<'a> {
     selector: String,
     email_from: String,
     email_to: Vec<String>,
+    paused: bool,
 }
 
 pub(super) fn receivers_json(response: &ListReceiversResponse) -> ReceiversJson<'_> {
@@ -197,6 +202,7 @@ pub(super) fn receivers_json(response: &ListReceiversResponse) -> ReceiversJson<
             selector: receiver.selector,
             email_from: receiver.email_from,
             email_to: receiver.email_to,
+            paused: receiver.paused,
         }
     });
     ReceiversJson { receivers: receivers.collect() }
@@ -345,6 +351,7 @@ mod tests {
                 repeat: Some(prost_types::Duration { seconds: 30, nanos: 0 }),
                 email_from: "m@x".to_owned(),
                 email_to: vec!["a@x".to_owned(), "b@x".to_owned()],
+                paused: false,
             }),
             attempts: vec![DeliveryAttempt { url, time: time(95), error: "timed out".to_owned() }],
             credentials: vec!["password".to_owned()],

@@ -3,6 +3,7 @@
 pub(crate) mod credentials;
 mod format;
 mod kinds;
+mod pause;
 mod review;
 mod set;
 mod settings;
@@ -17,6 +18,7 @@ use muster_views::urgency;
 use serde::Serialize;
 
 pub(crate) use self::kinds::{ReceiverKind, Severity};
+use self::pause::Switch;
 use self::review::Review;
 pub(crate) use self::set::{Create, Update};
 use crate::arguments::confirm::ConfirmOptions;
@@ -44,6 +46,10 @@ pub(crate) enum Receiver {
     ///
     /// With a new URL, recipient or credential, the receiver gets its open incidents again.
     Update(Box<Update>),
+    /// Send nothing to a receiver until it is resumed. It keeps its settings.
+    Pause(Named),
+    /// End a pause. The receiver gets the open incidents, and the updates of those that it knew before.
+    Resume(Named),
     /// Delete a receiver.
     Delete(Delete),
     /// Send a sample now and print the result.
@@ -81,6 +87,8 @@ pub(crate) async fn run(command: Receiver, invocation: &Invocation) -> Result<()
         Receiver::Delete(command) => {
             command.run(invocation).await.map_err(|it| it.of_change_by("clusterAdmin"))
         }
+        Receiver::Pause(command) => Box::pin(Switch::Pause.run(command, invocation)).await,
+        Receiver::Resume(command) => Box::pin(Switch::Resume.run(command, invocation)).await,
         Receiver::Test(command) => command.test(invocation).await,
         Receiver::Retry(command) => command.retry(invocation).await,
     }

@@ -89,7 +89,9 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
         .optional("APPLIED", |it| Some(it.status.as_ref()?.applied_index))
         .optional("LAG", |it| {
             let (leader, member) = seen(it)?;
-            Some(leader.last_index.saturating_sub(member.matched_index?))
+            // A new leader has the index 0 for a replica until that responds.
+            let matched = member.matched_index.filter(|index| *index > 0)?;
+            Some(leader.last_index.saturating_sub(matched))
         })
         .optional("CONTACT", |it| {
             seen(it).and_then(|(_, it)| it.last_contact_ms).map(format_duration)

@@ -504,7 +504,7 @@ kinds! {
         remedy: CHECK_DESTINATION,
         concern: Backups, command: "muster backup list", runbook: "MusterBackupFailing",
     }
-    /// The replica sees no recent backup, because the backup is overdue, was deleted, or is on the disk of
+    /// The replica sees no recent backup, because the backup is overdue, damaged or deleted, or is on the disk of
     /// another host. A restore would lose more changes.
     BackupsMissing = "backups_missing" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,

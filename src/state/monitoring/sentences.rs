@@ -81,8 +81,8 @@ pub fn event_sentence(event: &Event) -> String {
                 after(", at ", end)
             )
         }
-        Details::QuotaNear { .. } => {
-            "80 % of the allowed number of clusters are registered".to_owned()
+        Details::QuotaNear { limit } => {
+            format!("the number of clusters has reached at least 80 % of the limit of {limit}")
         }
         Details::Quarantined { witness: Some(witness) } => format!(
             "Muster's volumes have gone back in time, as {witness} shows, so later locks and \

@@ -10,7 +10,7 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
-use super::{UrlForm, check, needs_incidents};
+use super::{UrlForm, check, is_paused, needs_incidents};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
@@ -62,8 +62,9 @@ impl ReplicatedCommand for SetReceiver {
             format!(", selector {}", settings.selector)
         };
 
+        let paused = if settings.paused { ", paused" } else { "" };
         Some(format!(
-            "{action}, severity {severity}, regions {regions}{secret}{credentials}{selector}"
+            "{action}{paused}, severity {severity}, regions {regions}{secret}{credentials}{selector}"
         ))
     }
 
@@ -88,6 +89,9 @@ impl ReplicatedCommand for SetReceiver {
             },
         };
         rotate_secret(self, &mut receiver, state.time);
+        if is_paused(&receiver) && !settings.paused {
+            end_pause(state, &mut receiver);
+        }
 
         let is_destination_new = has_new_destination(self, &receiver);
         let previous_addresses = addresses_of(&receiver).to_vec();
@@ -107,7 +111,7 @@ impl ReplicatedCommand for SetReceiver {
             recipient.results.retain(|result| settings.urls.contains(&result.url));
         }
 
-        resume_and_store(state, receiver);
+        end_delays_and_store(state, receiver);
         state.incidents.route_all_again();
         Ok(())
     }
@@ -125,7 +129,9 @@ fn checked_settings<'a>(
 ) -> Result<&'a ReceiverSettings, Rejection> {
     let incomplete = || rejection::with_subject(RejectionKind::CommandIncomplete, "settings");
     let settings = command.settings.as_ref().ok_or_else(incomplete)?;
-    let required_feature = if needs_incidents(settings) || command.credentials_sealed.is_some() {
+    let required_feature = if settings.paused {
+        Feature::PausedReceivers
+    } else if needs_incidents(settings) || command.credentials_sealed.is_some() {
         Feature::Incidents
     } else {
         Feature::FleetMonitoring
@@ -162,6 +168,16 @@ fn checked_settings<'a>(
     }
 
     Ok(settings)
+}
+
+/// Skips the events of the pause that belong to no incident. The pause also does not count as a time
+/// in which the receiver has failed.
+fn end_pause(state: &State, receiver: &mut ReceiverRecord) {
+    receiver.position = state.events.last();
+    receiver.set_failing_since(None);
+    for recipient in &mut receiver.recipients {
+        recipient.set_failing_since(None);
+    }
 }
 
 /// Stores the command's secret, if it is new. The previous secret stays in use for a while, so that
@@ -211,7 +227,7 @@ fn send_to_new_destination(state: &mut State, receiver: &mut ReceiverRecord) {
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
-fn resume_and_store(state: &mut State, mut receiver: ReceiverRecord) {
+fn end_delays_and_store(state: &mut State, mut receiver: ReceiverRecord) {
     receiver.revision = state.index;
     receiver.disabled = false;
     receiver.set_paused_until(LogTime::NEVER);
@@ -271,7 +287,7 @@ impl ReplicatedCommand for RetryDeliveries {
             // The attempt is due now. The time 0 would mean that there is no further attempt.
             failed.set_next(state.time.max(LogTime::NEVER + TICK));
         }
-        resume_and_store(state, receiver);
+        end_delays_and_store(state, receiver);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@
 
 use muster_log::{IncidentKind, ReceiverRecord, Severity};
 
-use super::{DeliveryHandler, name_of};
+use super::{DeliveryHandler, is_paused, name_of};
 use crate::events::{Closure, Details, Event};
 use crate::incidents::ReceiverSet;
 use crate::incidents::{closure, resolution};
@@ -35,6 +35,9 @@ impl DeliveryHandler<'_> {
         let receivers = self.receivers.clone();
         self.incident_handler().update_all(IncidentKind::Receiver, problems, |incident| {
             match receivers.get(&incident.subject) {
+                Some(receiver) if is_paused(receiver) => {
+                    resolution(incident, "the receiver was paused")
+                }
                 Some(receiver) if can_skip && has_last_attempt_failed(receiver) => {
                     resolution(incident, "nothing is overdue now, but the last attempt has failed")
                 }
@@ -66,7 +69,8 @@ impl DeliveryHandler<'_> {
     }
 
     fn failure_events(&self) -> Vec<Event> {
-        let failing = self.receivers.iter().filter(|receiver| {
+        let active = self.receivers.iter().filter(|receiver| !is_paused(receiver));
+        let failing = active.filter(|receiver| {
             receiver.disabled
                 || self.has_lasted_periods(receiver.failing_since(), RECEIVER_FAILURE_PERIODS)
                 || receiver.skipped().is_some()

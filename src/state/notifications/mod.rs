@@ -109,6 +109,11 @@ pub fn name_of(receiver: &ReceiverRecord) -> &str {
     receiver.settings.as_ref().map_or("", |settings| &settings.name)
 }
 
+/// Whether an operator has paused the receiver. In contrast, `paused_until` is the delay after a failure.
+pub fn is_paused(receiver: &ReceiverRecord) -> bool {
+    receiver.settings.as_ref().is_some_and(|settings| settings.paused)
+}
+
 /// The URLs as they are stored, so they may be encrypted.
 pub fn urls_of(receiver: &ReceiverRecord) -> &[String] {
     receiver.settings.as_ref().map_or(&[], |settings| &settings.urls)

@@ -25,10 +25,10 @@ pub struct Route<'a> {
 }
 
 impl Route<'_> {
-    /// A watchdog has no route, because it gets only signs of life.
+    /// A paused receiver has no route. Neither has a watchdog, because it gets only signs of life.
     pub fn of(receiver: &ReceiverRecord) -> Option<Route<'_>> {
         let settings = receiver.settings.as_ref()?;
-        if settings.kind() == ReceiverKind::Watchdog {
+        if settings.paused || settings.kind() == ReceiverKind::Watchdog {
             return None;
         }
         Some(Route { settings, selector: Selector::parse(&settings.selector).ok()? })

@@ -195,7 +195,7 @@ fn keep_terms(text: &str, is_kept: impl Fn(&str) -> bool) -> String {
 }
 
 /// Splits at commas outside of parentheses.
-pub(crate) fn split_requirements(text: &str) -> Vec<&str> {
+pub fn split_requirements(text: &str) -> Vec<&str> {
     let mut depth = 0_u32;
     text.split(move |character| {
         match character {

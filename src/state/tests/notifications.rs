@@ -45,6 +45,7 @@ impl ScriptLine<'_> {
                         repeat_ms: self.number("repeat").unwrap_or(0) * 1000,
                         email_from: self.text("from"),
                         email_to: list("to"),
+                        paused: self.words.contains(&"paused"),
                     }),
                     secret_sealed: self.text("secret").into(),
                     replace: self.words.contains(&"replace"),
@@ -275,6 +276,29 @@ fn the_number_of_failed_deliveries_is_limited() {
     let failed: Vec<u64> = failed.collect();
     assert_eq!(failed.len(), limits::FAILED_DELIVERIES_MAX);
     assert_eq!(failed[..5], [2, 3, 4, 6, 7], "first the one without a further attempt");
+}
+
+#[test]
+fn a_pause_needs_its_feature_level() {
+    let level = Feature::PausedReceivers.level();
+    let line = "receiver ops urls=http://a secret=one paused";
+    assert_eq!(ScriptReplica::at_level(level).run_line(line), "done");
+    assert_eq!(
+        ScriptReplica::at_level(level - 1).run_line(line),
+        "rejected: COMMAND_INCOMPLETE settings"
+    );
+}
+
+#[test]
+fn a_resumed_webhook_skips_the_events_of_its_pause() {
+    let mut replica = replica_with_events();
+    assert_eq!(replica.run_line("receiver ops urls=http://a replace paused"), "done");
+    replica.run_line("add b x secret=s");
+    assert!(receiver(&replica, "ops").position < replica.state.events().last());
+
+    assert_eq!(replica.run_line("receiver ops urls=http://a replace"), "done");
+    assert_eq!(receiver(&replica, "ops").position, replica.state.events().last());
+    assert_eq!(invariants::first_broken(&replica.state), None);
 }
 
 #[test]

@@ -7,13 +7,14 @@ use actix_web::{HttpRequest, HttpResponse};
 use sha2::{Digest as _, Sha256};
 
 use super::download::compressed;
+use crate::page::SUBMIT_ONCE_SCRIPT;
 use crate::theme::theme;
 
 /// htmx 4.0.1, `dist/htmx.min.js` of the npm package `htmx.org`. Its license is beside it.
 const HTMX: &str = include_str!("assets/htmx.min.js");
 
 /// The name, type and content of each asset. The style sheet extends the sign-in pages' style sheet.
-static ASSETS: LazyLock<[(&str, &str, String); 4]> = LazyLock::new(|| {
+static ASSETS: LazyLock<[(&str, &str, String); 5]> = LazyLock::new(|| {
     let style = theme().style.clone()
         + include_str!("assets/console.css")
         + include_str!("assets/manual.css");
@@ -21,6 +22,7 @@ static ASSETS: LazyLock<[(&str, &str, String); 4]> = LazyLock::new(|| {
         ("style.css", "text/css; charset=utf-8", style),
         ("htmx.js", "text/javascript; charset=utf-8", HTMX.to_owned()),
         ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js").into()),
+        ("submit-once.js", "text/javascript; charset=utf-8", SUBMIT_ONCE_SCRIPT.to_owned()),
         ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg").into()),
     ]
 });

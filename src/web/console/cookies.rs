@@ -19,6 +19,8 @@ pub(super) enum Cookie {
     RepeatedLogin,
     /// The result of a form, for the next page.
     Notice,
+    /// The ID of the last form whose response had a secret. A reload of that page sends the form again.
+    SentForm,
     Theme,
 }
 
@@ -53,6 +55,7 @@ impl Cookies<'_> {
             Cookie::Login => "login",
             Cookie::RepeatedLogin => "repeated",
             Cookie::Notice => "notice",
+            Cookie::SentForm => "sent",
             Cookie::Theme => "theme",
         };
         let prefix = if self.is_https() { "__Host-" } else { "" };

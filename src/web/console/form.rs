@@ -32,6 +32,8 @@ pub(super) struct Form<'a> {
     is_destructive: bool,
     /// What the user must type to confirm.
     name: Option<String>,
+    /// A reason against the input, which the user can overrule.
+    objection: Option<&'static str>,
     /// The page to return to.
     back: String,
     error: String,
@@ -56,6 +58,7 @@ impl<'a> Form<'a> {
             button: "",
             is_destructive: false,
             name: None,
+            objection: None,
             back: back.to_owned(),
             error: String::new(),
             step: None,
@@ -107,6 +110,20 @@ impl<'a> Form<'a> {
         let field =
             Field::new("confirmation", &format!("Type {name} to confirm"), "").required().private();
         Form { name: Some(name.trim().to_owned()), ..self.destructive().field(field) }
+    }
+
+    /// With a `reason`, the form is refused until the user checks a box.
+    pub(super) fn objection(mut self, reason: Option<&'static str>) -> Form<'a> {
+        if reason.is_some() {
+            let option = ("yes".to_owned(), "Save it anyway".to_owned());
+            self.fields.insert(0, Field::new("consent", "", "").tags(vec![option]));
+        }
+        Form { objection: reason, ..self }
+    }
+
+    /// The objection, unless the user has overruled it.
+    pub(super) fn open_objection(&self) -> Option<&'static str> {
+        if self.frame.context.checked("consent").is_empty() { self.objection } else { None }
     }
 
     /// Shows the form, or awaits `action` if it was sent. Its result is the notice of the next page.
@@ -169,6 +186,8 @@ impl<'a> Form<'a> {
             |field: &&Field| field.is_required && context.get(field.name).trim().is_empty();
         let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
             (StatusCode::BAD_REQUEST, format!("Fill in the field “{}”.", field.label))
+        } else if let Some(reason) = self.open_objection() {
+            (StatusCode::BAD_REQUEST, reason.to_owned())
         } else if self.name.as_ref().is_some_and(|name| name != context.get("confirmation").trim())
         {
             self.preview().await;

@@ -4,7 +4,7 @@ use super::Outcome;
 use super::command::Command;
 use super::cookies::Cookie;
 use super::request_context::{RequestContext, own_page, redirect};
-use super::text::span;
+use super::text::{Time, span};
 
 pub(super) struct Frame<'a> {
     pub(super) context: &'a RequestContext,
@@ -41,6 +41,10 @@ impl Frame<'_> {
     pub(super) fn theme(&self) -> &'static str {
         let chosen = self.context.cookies().get(Cookie::Theme);
         ["light", "dark"].into_iter().find(|theme| *theme == chosen).unwrap_or("system")
+    }
+
+    pub(super) fn loaded_at(&self) -> Time {
+        Time::exact(self.context.server.now().to_proto())
     }
 
     /// How old the data is at most, if there is no quorum.

@@ -8,14 +8,14 @@ use actix_web::web::Query;
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
 use muster_manual::{Chapter, Hit, Page, Section, contents};
+use muster_notifications::runbook::Runbook;
+use muster_notifications::titles;
 use serde::Deserialize;
 
 use super::download::compressed;
-use super::problem;
-use crate::page::Message;
 
 /// The paths below it are those of the repository, so links to the repository need only another start.
-const DOCS_URL: &str = "/console/docs";
+pub(super) const DOCS_URL: &str = "/console/docs";
 
 #[derive(Template)]
 #[template(path = "console/manual.html")]
@@ -29,6 +29,7 @@ struct ManualPage<'a> {
 enum Content<'a> {
     Text { section: &'a Section, headings: Vec<Section>, html: String },
     Hits(Vec<Hit>),
+    NotFound,
 }
 
 impl ManualPage<'_> {
@@ -38,7 +39,13 @@ impl ManualPage<'_> {
 
     fn respond(&self, request: &HttpRequest) -> HttpResponse {
         let Ok(html) = self.render() else { return HttpResponse::InternalServerError().finish() };
-        compressed(request, HttpResponse::Ok().content_type("text/html; charset=utf-8"), html)
+        let is_found = !matches!(self.content, Content::NotFound);
+        let status = if is_found { StatusCode::OK } else { StatusCode::NOT_FOUND };
+        compressed(
+            request,
+            HttpResponse::build(status).content_type("text/html; charset=utf-8"),
+            html,
+        )
     }
 }
 
@@ -62,7 +69,9 @@ pub(super) async fn all_runbooks(request: HttpRequest) -> HttpResponse {
 
 pub(super) async fn file(request: HttpRequest) -> HttpResponse {
     if let Ok(Query(Search { search })) = Query::from_query(request.query_string()) {
-        let content = Content::Hits(muster_manual::search(&search));
+        let runbooks: Vec<_> =
+            titles::runbooks_of(&search).into_iter().map(Runbook::title).collect();
+        let content = Content::Hits(muster_manual::search(&search, &runbooks));
         let page = ManualPage { title: "Search", chapters: contents(), query: &search, content };
         return page.respond(&request);
     }
@@ -79,7 +88,7 @@ pub(super) async fn file(request: HttpRequest) -> HttpResponse {
     };
     match muster_manual::file(path) {
         Some(content) => HttpResponse::Ok().content_type(content_type).body(content),
-        None => not_found(),
+        None => not_found(&request),
     }
 }
 
@@ -88,15 +97,14 @@ fn whole_page(path: &str) -> Option<Section> {
 }
 
 fn show(request: &HttpRequest, section: Option<Section>) -> HttpResponse {
-    let Some(section) = section else { return not_found() };
+    let Some(section) = section else { return not_found(request) };
     let html = section.to_html(DOCS_URL);
     let content = Content::Text { section: &section, headings: section.subsections(), html };
     ManualPage { title: &section.heading, chapters: contents(), query: "", content }
         .respond(request)
 }
 
-fn not_found() -> HttpResponse {
-    let text = "The manual of this release has no page at this address.";
-    let advice = "The page /console/runbooks lists all runbooks.";
-    problem::bare(&Message::new(StatusCode::NOT_FOUND, "Not found", text, advice))
+fn not_found(request: &HttpRequest) -> HttpResponse {
+    ManualPage { title: "Not found", chapters: contents(), query: "", content: Content::NotFound }
+        .respond(request)
 }

@@ -38,8 +38,8 @@ use self::pages::management::{
 };
 use self::pages::{
     access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
-    events, identity, incidents, license, notifications, overview, receiver_form, replicas,
-    silence_actions, silence_form, silence_schedule, silences,
+    events, identity, incidents, license, notifications, overview, receiver_form, receiver_pause,
+    replicas, silence_actions, silence_form, silence_schedule, silences,
 };
 use self::request_context::RequestContext;
 pub(super) use self::sign_in::{continue_login, repeat_login};
@@ -111,6 +111,8 @@ static ROUTES: &[Route] = routes! {
     Page "/notifications" => notifications::page,
     Form "/notifications/new" => receiver_form::create,
     Form "/notifications/edit" => receiver_form::edit,
+    Form "/notifications/pause" => receiver_pause::pause,
+    Form "/notifications/resume" => receiver_pause::resume,
     Form "/notifications/test" => notifications::test,
     Form "/notifications/retry" => notifications::retry,
     Form "/notifications/remove" => notifications::remove,

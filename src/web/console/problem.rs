@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 use super::Outcome;
 use super::command::Command;
 use super::frame::Frame;
+use super::manual::DOCS_URL;
 use super::navigation::{MENU, MenuPage};
 use super::request_context::RequestContext;
 use super::text::sentence;
@@ -70,8 +71,8 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
             )
         }
         Some(conflict) if conflict.kind() == RejectionKind::VersionDiffers => {
-            "Somebody else has changed or deleted this meanwhile, so nothing was saved. Choose \
-             Cancel, and edit it again."
+            "Somebody else has changed or deleted this meanwhile, or you have sent this form before. \
+             Nothing was saved now. Choose Cancel to see the current state."
                 .to_owned()
         }
         Some(denial) if denial.kind() == RejectionKind::GateClosed => {
@@ -100,7 +101,8 @@ pub(super) fn outdated_form(context: &RequestContext) -> HttpResponse {
 
 /// A page that shows nothing of the console.
 pub(super) fn bare(message: &Message<'_>) -> HttpResponse {
-    crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), message)
+    let message = Message { manual_url: Some(DOCS_URL), ..*message };
+    crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), &message)
 }
 
 /// For a form whose object has no version, and which finds that somebody else has changed it.

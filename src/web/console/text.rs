@@ -109,12 +109,14 @@ impl RequestContext {
     }
 }
 
-/// Such as `5s`, `12m`, `3h12m` or `2 days`.
+/// Such as `5s`, `12m`, `3h12m`, `47h` or `2 days`.
 pub(super) fn span(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m", seconds / 60),
         3600..86_400 => format_duration(seconds * 1000).replace("h00m", "h"),
+        // Whole days would hide up to half of such a span.
+        86_400..259_200 if seconds % 86_400 >= 3600 => format!("{}h", seconds / 3600),
         _ => count(seconds / 86_400, "day"),
     }
 }
@@ -225,6 +227,14 @@ mod tests {
     #[test]
     fn sentences_keep_the_names_of_users() {
         assert_eq!(["user:a locked", "users"].map(sentence), ["user:a locked.", "Users."]);
+    }
+
+    #[test]
+    fn a_span_of_a_few_days_keeps_its_hours() {
+        assert_eq!(
+            [24, 47, 48, 95].map(|hours| span(hours * 3600)),
+            ["1 day", "47h", "2 days", "3 days"]
+        );
     }
 
     #[test]

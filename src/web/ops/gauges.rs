@@ -7,7 +7,7 @@ use muster_replica::Reader;
 use muster_replica::health::{HealthProblem, ProblemKind};
 use muster_state::State;
 use muster_state::license::effective_expiry;
-use muster_state::notifications::queue_len;
+use muster_state::notifications::{is_paused, queue_len};
 use muster_system::saturating_cast;
 use prost_types::Timestamp;
 
@@ -73,7 +73,9 @@ fn update_object_counts(state: &State) {
 }
 
 fn update_notification_queue(state: &State) {
-    let waiting = state.receivers().iter().map(|receiver| {
+    // A queue that does not shrink raises an alert, which must not happen during a pause.
+    let active = state.receivers().iter().filter(|receiver| !is_paused(receiver));
+    let waiting = active.map(|receiver| {
         let failed = saturating_cast::<u64>(receiver.failed.len());
         queue_len(receiver, state).saturating_add(failed)
     });

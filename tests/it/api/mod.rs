@@ -4,6 +4,7 @@ mod admin;
 #[cfg(target_os = "linux")]
 mod blocked_api;
 mod connections;
+mod console_edits;
 pub(crate) mod console_forms;
 mod invalid_input;
 mod json;

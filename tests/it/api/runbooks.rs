@@ -7,6 +7,7 @@ use muster_notifications::runbook::Runbook;
 use muster_replica::health::ProblemKind;
 use regex_lite::Regex;
 
+use super::console_forms::between;
 use crate::support::auth::start_with_auth;
 use crate::support::cli::Cli;
 use crate::support::{http, wait};
@@ -66,6 +67,12 @@ async fn every_runbook_opens_without_a_login_or_a_quorum_and_has_no_dead_link() 
 
     let found = http::get(port, "/console/docs?search=silence+%3Cb%3E").unwrap().body;
     assert!(found.contains("guides/silences.md#") && !found.contains("<b>"), "{found}");
+    let found = http::get(port, "/console/docs?search=Backups+cannot+be+written").unwrap().body;
+    assert!(between(&found, "<h2><a href=\"", '"').ends_with("#musterbackupfailing"), "{found}");
+    for path in ["/console/sign-in", "/console/docs/none.md"] {
+        let page = http::get(port, path).unwrap().body;
+        assert!(page.contains(r#"href="/console/runbooks""#), "{page}");
+    }
     for path in ["/console/runbooks/none", "/console/docs/../Cargo.toml", "/console/docs/none.png"]
     {
         assert_eq!(http::get(port, path).unwrap().status, 404, "{path}");

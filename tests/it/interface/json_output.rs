@@ -184,6 +184,8 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record_with("receiver list", "", &receiver);
     recorder.record("receiver describe", "ops");
     recorder.record("receiver retry", "ops");
+    recorder.record("receiver pause", "ops");
+    recorder.record("receiver resume", "ops");
     for request in webhook.requests(Some(500)) {
         recorder.add("webhook", "", &request.json());
     }

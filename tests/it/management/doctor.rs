@@ -155,6 +155,21 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
     wait::until("the incident", || admin.ok("incident list").find("No recent backup"));
     admin.ok("backup run --to backups");
     admin.wait_passed("backups");
+
+    // The group may write a further backup at any time, so each attempt cuts off all of them.
+    wait::until("the damage", || {
+        for entry in fs::read_dir(admin.cli.home().join("backups")).unwrap() {
+            let path = entry.unwrap().path();
+            if path.extension().is_some_and(|it| it == "snap")
+                && fs::metadata(&path).is_ok_and(|it| it.len() > 100)
+            {
+                fs::write(&path, &fs::read(&path).unwrap()[..100]).unwrap();
+            }
+        }
+        admin.findings("problems").into_iter().find(|it| it.to_string().contains("is damaged"))
+    });
+    admin.ok("backup run --to backups");
+    admin.wait_passed("backups");
 }
 
 #[test]

@@ -8,14 +8,14 @@ import { findings } from '../flows/accessibility.mjs';
 import { checkCommand } from './commands.mjs';
 import { MARKUP, button, enterToken, follow, link, menu, row } from './site.mjs';
 
-const LAPTOP = { width: 1280, height: 720 };
+export const LAPTOP = { width: 1280, height: 720 };
 export const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
 /// The crawl must find at least these.
 const EXPECTED = [
   '/cluster', '/cluster/delete', '/maintenance/end', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
   '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users', '/checklist',
   '/users/user', '/review', '/access', '/events', '/license', '/clusters/report', '/maintenance/schedule', '/backups/create',
-  '/notifications/edit', '/notifications/test', '/notifications/remove',
+  '/notifications/edit', '/notifications/pause', '/notifications/test', '/notifications/remove',
   ...['webhook', 'slack', 'teams', 'pagerduty', 'email', 'alertmanager', 'watchdog'].map((kind) => `/notifications/new, ${kind}`),
 ];
 const MENU_ENTRIES_MAX = 12;
@@ -28,7 +28,7 @@ function kindOf(url) {
 }
 
 /// Asserts that an element can be read without scrolling sideways.
-async function assertReadable(element) {
+export async function assertReadable(element) {
   assert.ok(await element.isVisible(), `${element} is hidden`);
   const { x, width } = await element.boundingBox();
   assert.ok(x >= 0 && width > 1 && x + width <= element.page().viewportSize().width, `${element} spans ${x} to ${x + width} px`);

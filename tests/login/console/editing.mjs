@@ -65,6 +65,43 @@ export function editingScenarios(site, pictures) {
       await site.call('muster.v1.Notification/Remove', { name: 'pager' });
     }),
 
+    'console: a receiver shows its checked tier, and a second one widens it': () => visit(async (page) => {
+      for (const tier of ['narrow', 'wide']) {
+        await site.addCluster(`in-${tier}`);
+        await site.group.admin(['cluster', 'update', `in-${tier}`, '--tier', tier]);
+      }
+      await site.group.admin(['receiver', 'create', 'slack', 'tiers', site.otherUrl, '--selector', 'tier=narrow']);
+
+      await open(page, 'Receivers');
+      await edit(page, 'tiers');
+      assert.ok(await checkbox(page, 'tier=narrow').isChecked());
+      await checkbox(page, 'tier=wide').check();
+      await save(page, 'Save the receiver');
+      await row(page, 'tiers 2 clusters').waitFor();
+      await site.call('muster.v1.Notification/Remove', { name: 'tiers' });
+    }),
+
+    'console: a receiver is paused and resumed, and loses its token': () => visit(async (page) => {
+      const stored = async () => (await site.call('muster.v1.Notification/List')).receivers.find((it) => it.receiver.name === 'resting');
+      const receiver = { name: 'resting', kind: 'NOTIFICATION_RECEIVER_KIND_WEBHOOK', urls: [site.otherUrl], selector: 'team=none' };
+      await site.call('muster.v1.Notification/Set', { receiver, credentials: { token: 'the-token' } });
+      const before = await stored();
+
+      await open(page, 'Receivers', 'Pause: resting');
+      await save(page, 'Pause the receiver');
+      assert.match(await row(page, 'resting').innerText(), /Paused.*team=none/s);
+
+      await edit(page, 'resting');
+      await checkbox(page, 'Remove the stored credentials (token)').check();
+      await save(page, 'Save the receiver');
+      assert.deepEqual([(await stored()).credentials, (await stored()).receiver.paused], [[], true]);
+
+      await open(page, 'Receivers', 'Resume: resting');
+      await save(page, 'Resume the receiver');
+      assert.deepEqual((await stored()).receiver, before.receiver);
+      await site.call('muster.v1.Notification/Remove', { name: 'resting' });
+    }),
+
     'console: a role in one cluster needs four answers, despite the back button and a double click': () => visit(async (page) => {
       await site.addCluster('payroll-us');
       await open(page, 'Policies', 'Grant a role');

@@ -1,6 +1,7 @@
 // Open pages follow the fleet, also when replicas fail.
 
 import assert from 'node:assert/strict';
+import fs from 'node:fs';
 
 import { until } from '../replicas.mjs';
 import { link } from './site.mjs';
@@ -32,6 +33,32 @@ export function liveScenarios(site) {
       assert.equal(await page.getByLabel('Search').inputValue(), 'half a name');
       assert.equal(loads, 0);
       await group.restart(leader);
+    }),
+
+    'console: every kind of page notices a hanging replica within five seconds': () => site.visit({ token: site.root }, async (page) => {
+      const leader = await group.leader();
+      const follower = group.members.find((it) => it !== leader);
+      const offline = page.getByText('No connection to Muster');
+      front.only = follower;
+      for (const path of ['', '/checklist', '/audit']) {
+        await page.goto(site.url + path);
+        follower.process.kill('SIGSTOP');
+        // The test's own polling needs some time, too.
+        await offline.waitFor({ timeout: 6000 }).finally(() => follower.process.kill('SIGCONT'));
+        await offline.waitFor({ state: 'hidden' });
+      }
+      await page.getByText('Loaded at').waitFor();
+      front.only = null;
+    }),
+
+    'console: an empty backup is not green': () => site.visit({ token: site.root }, async (page) => {
+      await until('the warning', async () => {
+        const [newest] = (await site.call('muster.v1.Backup/List')).backups;
+        fs.truncateSync(group.file(`backups/${newest.name}`));
+        await page.goto(`${site.url}/backups`);
+        return await page.locator('.verdict.warn').count() > 0;
+      });
+      await site.call('muster.v1.Backup/Create');
     }),
 
     'console: ten windows are updated': () => site.visit({ token: site.root }, async (page) => {

@@ -11,9 +11,11 @@ import { crawlScenarios } from './crawl.mjs';
 import { dailyScenarios } from './daily.mjs';
 import { editingScenarios } from './editing.mjs';
 import { guardScenarios } from './guards.mjs';
+import { layoutScenarios } from './layout.mjs';
 import { liveScenarios } from './live.mjs';
 import { managementScenarios } from './management.mjs';
 import { onCallScenarios } from './on-call.mjs';
+import { repeatScenarios } from './repeats.mjs';
 import { sessionScenarios } from './sessions.mjs';
 import { Site } from './site.mjs';
 import { taskScenarios } from './tasks.mjs';
@@ -40,6 +42,8 @@ await runScenarios({
   ...onCallScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
   ...commandScenarios,
+  ...repeatScenarios(site),
+  ...layoutScenarios(site, pictures),
   ...liveScenarios(site),
   // The last of them turns auth off.
   ...guardScenarios(site),

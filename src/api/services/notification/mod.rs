@@ -19,6 +19,7 @@ use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_replica::{CallError, StateRead, receiver_url};
 use muster_state::incidents::ReceiverSet;
+use muster_state::level::Feature;
 use muster_state::notifications::{audited_resource, has_new_destination, queue_len, urls_of};
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
@@ -193,6 +194,12 @@ pub(super) fn command(
     } = request;
     let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
     let mut settings = settings::from_message(receiver)?;
+    // A replica of the previous release would ignore the field, so the command must not reach the log.
+    if settings.paused && !state.has(Feature::PausedReceivers) {
+        return Err(Status::failed_precondition(
+            "a receiver can be paused only after the upgrade is finalized",
+        ));
+    }
     let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
     versions::check("receiver", current, &if_version).map_err(CallError::Rejected)?;
     let given = settings::given_credentials(credentials.unwrap_or_default())?;
@@ -251,7 +258,7 @@ fn status_message(
     let credentials =
         credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
     let paused_until = receiver.paused_until();
-    let is_paused = paused_until > now && !receiver.disabled;
+    let is_delayed = paused_until > now && !receiver.disabled;
 
     let failed = receiver.failed.iter().map(|failed| FailedNotification {
         event: events.get(failed.event).map(|event| event_message(event)),
@@ -275,6 +282,6 @@ fn status_message(
         failed: failed.collect(),
         attempts: attempts.collect(),
         credentials: credentials.into_iter().map(str::to_owned).collect(),
-        next_attempt: if is_paused { paused_until.to_proto() } else { None },
+        next_attempt: if is_delayed { paused_until.to_proto() } else { None },
     })
 }

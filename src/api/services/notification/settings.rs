@@ -63,6 +63,7 @@ pub(super) fn from_message(mut receiver: NotificationReceiver) -> Result<Receive
         repeat_ms: saturating_cast::<u64>(repeat.as_millis()),
         email_from: receiver.email_from,
         email_to: receiver.email_to,
+        paused: receiver.paused,
     })
 }
 
@@ -108,6 +109,7 @@ pub(super) fn to_message(settings: &ReceiverSettings, urls: Vec<String>) -> Noti
         repeat: Duration::from_millis(settings.repeat_ms).try_into().ok(),
         email_from: settings.email_from.clone(),
         email_to: settings.email_to.clone(),
+        paused: settings.paused,
     }
 }
 

@@ -74,6 +74,9 @@ pub(in crate::apply) struct Receiver {
     /// Only incidents with these labels, in Kubernetes syntax.
     #[serde(default, skip_serializing_if = "is_default")]
     selector: String,
+    /// Nothing is sent to the receiver. Without this field, a paused receiver is resumed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    paused: bool,
     /// Time between reminders, or between the signs of life of a watchdog; 0: no reminders.
     #[serde(skip_serializing_if = "is_default")]
     repeat: Option<Duration>,
@@ -192,6 +195,7 @@ impl Receiver {
             regions: message.regions,
             clusters: (!ids.is_empty()).then_some(ids),
             selector: labels,
+            paused: message.paused,
             repeat: repeat.filter(|interval| reminds_by_default || !is_default(interval)),
             email_from: message.email_from,
             email_to: message.email_to,
@@ -229,6 +233,7 @@ impl Receiver {
             repeat: self.repeat.and_then(Duration::to_message),
             email_from: self.email_from.clone(),
             email_to: self.email_to.clone(),
+            paused: self.paused,
         };
 
         let texts = ReceiverCredentials {

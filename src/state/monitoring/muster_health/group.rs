@@ -77,13 +77,20 @@ impl IncidentHandler<'_> {
     }
 }
 
+impl State {
+    /// The number of clusters that both the license and Muster allow.
+    pub fn cluster_limit(&self) -> u64 {
+        let supported = saturating_cast::<u64>(limits::CLUSTERS_MAX);
+        let licensed = self.licensing.record().and_then(|it| it.max_clusters);
+        licensed.map_or(supported, |max| max.min(supported))
+    }
+}
+
 /// The event if 80 % of the allowed clusters are registered. Once the limit `was_near`, the problem
 /// lasts until less than 70 % are registered.
 pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<Event> {
     let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
-    let supported = saturating_cast::<u64>(limits::CLUSTERS_MAX);
-    let licensed = state.licensing.record().and_then(|it| it.max_clusters);
-    let limit = licensed.map_or(supported, |max| max.min(supported));
+    let limit = state.cluster_limit();
 
     let percent = if was_near { 70 } else { 80 };
     let is_near = clusters > 0 && clusters * 100 >= limit * percent;

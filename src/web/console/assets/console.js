@@ -1,20 +1,28 @@
 // @ts-check
-// What the console adds if it has JavaScript: live updates, copying of commands, the local time zone, protection from double clicks, and the key "/".
+// What the console adds if it has JavaScript: live updates, a warning if Muster does not respond, copying of commands, the local time zone, and the key "/".
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
-// During an outage, hundreds of users may have the page with their own clusters open.
+// Some pages are costly, or hundreds of users have them open during an outage.
 const POLL_MS = document.querySelector('[data-rare-updates]') ? 30000 : 2000;
 // The title of a hidden tab has the number of critical incidents.
 const HIDDEN_POLL_MS = 30000;
 // An update would end a selection of text.
 const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
-// After this time without a response, a form can be sent again.
-const RESUBMIT_MS = 15000;
+// Together, these two let every page notice a hanging replica within five seconds.
+const PING_MS = 1500;
+const PING_TIMEOUT_MS = 3000;
+// Behind a load balancer, an update can hang although other replicas answer the pings.
+const UPDATE_LATE_MS = POLL_MS * 1.5;
+const AGE_MS = 500;
 
 let updated = Date.now();
+let answered = Date.now();
+// When the oldest update without a response was requested; 0 if there is none.
+let waitingSince = 0;
 let announced = 0;
+let isUnreachable = false;
 let isUpdating = false;
 let isSignedOut = false;
 
@@ -28,10 +36,28 @@ function tick() {
   if (isSignedOut || (document.hidden && Date.now() - updated < HIDDEN_POLL_MS)) return;
   if (!isUpdating && (!getSelection()?.toString() || Date.now() - updated > SELECTION_MS)) {
     isUpdating = true;
+    waitingSince ||= Date.now();
     element('live').dispatchEvent(new Event('update'));
   }
+}
+
+async function ping() {
+  if (document.hidden || isSignedOut) return;
+  const request = fetch('/console/assets/icon.svg', { method: 'HEAD', cache: 'no-store', signal: AbortSignal.timeout(PING_TIMEOUT_MS) });
+  if (await request.then((response) => response.ok, () => false)) answered = Date.now();
+  // A single failure is normal while a load balancer replaces a replica.
+  isUnreachable = Date.now() - answered >= PING_TIMEOUT_MS;
+  showAge();
+}
+
+function showAge() {
+  const isLate = waitingSince > 0 && Date.now() - waitingSince > UPDATE_LATE_MS;
+  element('offline').hidden = isSignedOut || !(isUnreachable || isLate);
+
   const seconds = Math.round((Date.now() - updated) / 1000);
-  element('age').textContent = seconds < 120 ? `${seconds} seconds` : `${Math.round(seconds / 60)} minutes`;
+  const age = seconds < 120 ? `${seconds} seconds` : `${Math.round(seconds / 60)} minutes`;
+  for (const place of document.querySelectorAll('.age')) place.textContent = age;
+  document.getElementById('loaded')?.toggleAttribute('hidden', seconds < 120);
 }
 
 /** @param {Event} event */
@@ -43,11 +69,12 @@ function checkResponse(event) {
   // A proxy may respond with a page of its own.
   if (!text.includes('<div id="live"')) return event.preventDefault();
   updated = Date.now();
+  waitingSince = 0;
 }
 
 function finishUpdate() {
   isUpdating = false;
-  element('offline').hidden = isSignedOut || Date.now() - updated < POLL_MS * 2;
+  showAge();
   if (summary() !== lastSummary && Date.now() - announced > ANNOUNCEMENT_MS) {
     [lastSummary, announced] = [summary(), Date.now()];
     element('announcement').textContent = lastSummary;
@@ -67,18 +94,6 @@ if (!hasZoneCookie()) {
   if (hasZoneCookie() && shownZone && shownZone !== localZone) location.reload();
 }
 
-// A double click would send a change twice, and the second response would report a conflict with the first.
-let submitted = 0;
-document.addEventListener('submit', (event) => {
-  if (!(event.target instanceof HTMLFormElement) || event.target.method !== 'post') return;
-  if (Date.now() - submitted < RESUBMIT_MS) event.preventDefault();
-  else submitted = Date.now();
-});
-// The back button can restore this page with its variables.
-addEventListener('pageshow', () => {
-  submitted = 0;
-});
-
 document.addEventListener('click', async ({ target }) => {
   if (!(target instanceof HTMLElement) || !target.matches('.copy')) return;
   await navigator.clipboard.writeText(target.previousElementSibling?.textContent ?? '');
@@ -91,6 +106,9 @@ document.addEventListener('keydown', (event) => {
   event.preventDefault();
   search.focus();
 });
+
+setInterval(ping, PING_MS);
+setInterval(showAge, AGE_MS);
 
 if (element('live').hasAttribute('hx-get')) {
   document.addEventListener('htmx:after:request', checkResponse);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_proto::v1::ListRequest;
+use muster_proto::v1::{ClusterFilter, ListRequest};
 use muster_state::fleet::tiers::PRODUCTION;
 use muster_state::rpcs;
 use muster_state::selector::named_clusters::ClusterChoice;
@@ -10,11 +10,14 @@ use muster_state::selector::{REGION, TIER};
 use muster_views::cluster::Cluster;
 use tonic::Status;
 
+use super::selector_entries::{SelectorEntries, split_ids};
 use crate::console::field::Field;
 use crate::console::request_context::RequestContext;
 
 /// Further labels are only suggested while the user types.
 const CHECKBOXES_MAX: usize = 24;
+/// The hidden field with the selector from which the form has started.
+const SHOWN_SELECTOR: &str = "shown-selector";
 
 /// What the first page of clusters offers to choose from.
 #[derive(Default)]
@@ -24,16 +27,19 @@ pub(in crate::console) struct KnownClusters {
     labels: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// The fields that [`entered_choice`] reads.
+/// The fields that [`entered_selector`] reads.
 pub(in crate::console) struct ChoiceFields {
     pub(in crate::console) ids: Field,
     pub(in crate::console) labels: Field,
     pub(in crate::console) selector: Field,
+    pub(in crate::console) shown: Field,
+    /// Whether the field `selector` has a value.
+    pub(in crate::console) has_typed_terms: bool,
 }
 
 impl ChoiceFields {
-    pub(in crate::console) fn all(self) -> [Field; 3] {
-        [self.ids, self.labels, self.selector]
+    pub(in crate::console) fn all(self) -> [Field; 4] {
+        [self.ids, self.labels, self.selector, self.shown]
     }
 }
 
@@ -78,30 +84,33 @@ impl KnownClusters {
         self.labels.get(key).into_iter().flatten().map(|value| format!("{key}={value}")).collect()
     }
 
-    pub(in crate::console) fn fields(&self, choice: &ClusterChoice) -> ChoiceFields {
+    pub(in crate::console) fn fields(&self, selector: &str) -> ChoiceFields {
+        let SelectorEntries { ids, checked, typed } = SelectorEntries::of(selector);
         let terms = [self.terms(TIER), self.terms(REGION), self.labels().collect()].concat();
-        let offered = terms.iter().take(CHECKBOXES_MAX).map(|term| (term.clone(), term.clone()));
+
+        // A stored value without a box would be lost, such as one that no cluster has at present.
+        let mut offered: Vec<&String> = terms.iter().take(CHECKBOXES_MAX).collect();
+        for term in &checked {
+            if !offered.contains(&term) {
+                offered.push(term);
+            }
+        }
+        let boxes = offered.into_iter().map(|term| (term.clone(), term.clone())).collect();
+
         ChoiceFields {
-            ids: Field::new("clusters", "Clusters", &choice.ids.join(", "))
+            ids: Field::new("clusters", "Clusters", &ids.join(", "))
                 .hint("Their IDs, separated by commas. Leave this empty to choose by labels: labels never add clusters to these IDs.")
                 .suggest(self.ids.clone()),
-            labels: Field::new("label", "Tier, region and labels", "")
+            labels: Field::new("label", "Tier, region and labels", &Vec::from_iter(checked).join(","))
                 .hint("For each key that you check, a cluster must have one of the checked values.")
-                .tags(offered.collect()),
-            selector: Field::new("selector", "Selector", &choice.labels)
+                .tags(boxes),
+            selector: Field::new("selector", "Selector", &typed)
                 .hint("Further conditions, such as region=eu,team!=data.")
                 .suggest(terms),
+            shown: Field::hidden(SHOWN_SELECTOR, selector),
+            has_typed_terms: !typed.is_empty(),
         }
     }
-}
-
-/// How a form shows a stored selector. An ID that the field `clusters` would split stays in the selector.
-pub(in crate::console) fn shown_choice(selector: &str) -> ClusterChoice {
-    let choice = ClusterChoice::of(selector);
-    if split_ids(&choice.ids.join(",")) == choice.ids {
-        return choice;
-    }
-    ClusterChoice { ids: Vec::new(), labels: selector.to_owned() }
 }
 
 /// Such as `shop, till with tier=production`.
@@ -125,60 +134,46 @@ pub(in crate::console) fn is_for_all_clusters(context: &RequestContext) -> bool 
     context.checked("scope") == ["all"]
 }
 
-pub(in crate::console) fn entered_choice(context: &RequestContext) -> ClusterChoice {
-    ClusterChoice {
+/// A selector has many spellings. It keeps its own unless the user has changed one of its fields.
+pub(in crate::console) fn entered_selector(context: &RequestContext) -> String {
+    let entered = SelectorEntries {
         ids: split_ids(context.get("clusters")),
-        labels: selector_of(&context.checked("label"), context.get("selector").trim()),
+        checked: context.checked("label").into_iter().collect(),
+        typed: context.get("selector").trim().to_owned(),
+    };
+    let shown = context.get(SHOWN_SELECTOR);
+    if entered == SelectorEntries::of(shown) { shown.to_owned() } else { entered.to_selector() }
+}
+
+/// The objection to an edit that loses all clusters. A new object may be meant for future ones.
+pub(in crate::console) async fn emptied_choice(context: &RequestContext) -> Option<&'static str> {
+    let is_edit = context.was_sent(SHOWN_SELECTOR) && !context.get("version").is_empty();
+    let shown = context.get(SHOWN_SELECTOR);
+    let entered = entered_selector(context);
+    if !is_edit || entered == shown || !context.may(rpcs::FLEET_LIST) {
+        return None;
     }
+
+    let is_emptied = !Box::pin(has_match(context, &entered)).await?
+        && Box::pin(has_match(context, shown)).await?;
+    is_emptied.then_some(
+        "Nothing was saved, because the new choice matches no cluster. Correct it, or check “Save it anyway”.",
+    )
+}
+
+/// `None` after a failure, such as an invalid selector, which the change itself then reports.
+async fn has_match(context: &RequestContext, selector: &str) -> Option<bool> {
+    let filter = ClusterFilter { selector: selector.to_owned(), ..ClusterFilter::default() };
+    let request = ListRequest { filter: Some(filter), page_size: 1, ..ListRequest::default() };
+    let listed = context.fleet().list(request).await.ok()?;
+    Some(!listed.get_ref().clusters.is_empty())
 }
 
 /// An empty selector matches all clusters, which must not happen because a field was overlooked.
 pub(in crate::console) fn check_scope(context: &RequestContext) -> Result<(), Status> {
-    let ClusterChoice { ids, labels } = entered_choice(context);
-    let is_empty = ids.is_empty() && labels.split(',').all(|term| term.trim().is_empty());
+    let is_empty = entered_selector(context).split(',').all(|term| term.trim().is_empty());
     if is_empty == is_for_all_clusters(context) {
         return Ok(());
     }
     Err(Status::invalid_argument("either choose some clusters, or check “All clusters”"))
-}
-
-fn split_ids(list: &str) -> Vec<String> {
-    list.split(',').map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned).collect()
-}
-
-fn selector_of(checked: &[String], typed: &str) -> String {
-    let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (key, value) in checked.iter().filter_map(|term| term.split_once('=')) {
-        by_key.entry(key).or_default().push(value);
-    }
-
-    let mut terms = Vec::new();
-    for (key, values) in by_key {
-        terms.push(match values.as_slice() {
-            [value] => format!("{key}={value}"),
-            _ => format!("{key} in ({})", values.join(",")),
-        });
-    }
-    if !typed.is_empty() {
-        terms.push(typed.to_owned());
-    }
-    terms.join(",")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_id_with_a_comma_is_not_split_by_editing() {
-        assert_eq!(shown_choice("cluster:id in (a,b),x=y").ids, ["a", "b"]);
-        assert_eq!(shown_choice("cluster:id=a%2Cb").labels, "cluster:id=a%2Cb");
-    }
-
-    #[test]
-    fn values_of_one_key_are_alternatives() {
-        let checked = ["region=eu", "tier=staging", "region=us"].map(str::to_owned);
-        assert_eq!(selector_of(&checked, "!old"), "region in (eu,us),tier=staging,!old");
-        assert_eq!(selector_of(&[], ""), "");
-    }
 }

@@ -2,4 +2,5 @@
 
 pub(super) mod clusters;
 pub(super) mod principals;
+mod selector_entries;
 pub(super) mod times;

@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use muster_base::calendar::DAY_SECONDS;
-use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
-use muster_views::availability::{csv_header, csv_rows, forgotten_clusters};
+use muster_proto::v1::{ClusterReport, ReportRequest, ReportResponse};
+use muster_views::availability::{csv_header, csv_rows, forgotten_clusters, total_up_ppm};
 use muster_views::fleet::rfc3339;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend, percent_text};
+use super::availability_totals::{self, grouped};
+use super::section::Section;
 use super::{Tab, clusters};
-use crate::console::command::muster;
+use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence, span};
@@ -32,9 +34,11 @@ struct AvailabilityReport<'a> {
     error: String,
     since: Time,
     until: Time,
-    is_filtered: bool,
+    /// The filter of the cluster list, as flags.
+    filter_flags: Command,
     is_incomplete: bool,
     forgotten: Option<String>,
+    totals: Option<Section>,
     groups: Vec<Group>,
     legend: Legend,
     export_url: String,
@@ -77,10 +81,11 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         error,
         since: Time::minute(report.since),
         until: Time::minute(report.until),
-        is_filtered: asked.filter.unwrap_or_default() != ClusterFilter::default(),
+        filter_flags: clusters::with_filter(Command::default(), context),
         is_incomplete: !report.next_page_token.is_empty(),
         forgotten: forgotten_clusters(&report),
-        groups: groups(&report, context.get("group") == "region"),
+        totals: availability_totals::section(&report),
+        groups: groups(&report, context.get("group")),
         legend: LEGEND,
         export_url: context.url_with("/console/clusters/report.csv", &[]),
     }))
@@ -166,22 +171,19 @@ fn periods(context: &RequestContext) -> Vec<Tab> {
     ]
 }
 
-fn groups(report: &ReportResponse, by_region: bool) -> Vec<Group> {
-    let mut members: BTreeMap<String, Vec<&ClusterReport>> = BTreeMap::new();
-    for cluster in &report.clusters {
-        let title = match cluster.region.as_str() {
-            _ if !by_region => "Clusters".to_owned(),
-            "" => "Without a region".to_owned(),
-            region => format!("Region {region}"),
-        };
-        members.entry(title).or_default().push(cluster);
-    }
+fn groups(report: &ReportResponse, attribute: &str) -> Vec<Group> {
+    let members = match attribute {
+        "tier" => grouped(report, "Tier", |cluster| &cluster.tier),
+        "region" => grouped(report, "Region", |cluster| &cluster.region),
+        _ if report.clusters.is_empty() => BTreeMap::new(),
+        _ => BTreeMap::from([("Clusters".to_owned(), report.clusters.iter().collect())]),
+    };
 
     let mut groups = Vec::new();
     for (title, mut clusters) in members {
         clusters.sort_by_key(|cluster| up_ppm(cluster).unwrap_or(u32::MAX));
         let rows = clusters.iter().map(|cluster| Row::new(cluster, report)).collect();
-        groups.push(Group { title, summary: summary(&clusters), rows });
+        groups.push(Group { title, summary: summary(&clusters, report), rows });
     }
 
     if let Some(muster) = report.muster.as_ref().filter(|it| it.availability.is_some()) {
@@ -199,17 +201,10 @@ fn up_ppm(cluster: &ClusterReport) -> Option<u32> {
     cluster.availability?.up_ppm
 }
 
-fn summary(clusters: &[&ClusterReport]) -> String {
-    let mut sum: u64 = 0;
-    let mut measured = 0;
-    for ppm in clusters.iter().filter_map(|cluster| up_ppm(cluster)) {
-        sum += u64::from(ppm);
-        measured += 1;
-    }
-
+fn summary(clusters: &[&ClusterReport], report: &ReportResponse) -> String {
     let total = count_of(clusters, "cluster");
-    match sum.checked_div(measured).and_then(|mean| mean.try_into().ok()) {
-        Some(mean) => format!("{total}, {} available on average", percent_text(mean)),
+    match total_up_ppm(clusters, report.until) {
+        Some(up_ppm) => format!("{total}, {} available", percent_text(up_ppm)),
         None => format!("{total}, no data in this period"),
     }
 }

@@ -4,8 +4,10 @@ use askama::Template;
 use muster_proto::v1::backup_client::BackupClient;
 use muster_proto::v1::restore_client::RestoreClient;
 use muster_proto::v1::{
-    CreateBackupRequest, ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest,
+    CreateBackupRequest, GroupStatusRequest, HealthFinding, ListBackupsRequest,
+    ListBackupsResponse, RestoreStatusRequest,
 };
+use muster_replica::health::{Concern, ProblemKind};
 use muster_state::rpcs;
 
 use super::status_card::StatusCard;
@@ -15,9 +17,6 @@ use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, Tone, count, count_of, number, sentence, span};
-
-/// A backup that is due may take this long before it counts as overdue.
-const WRITING_SECONDS: i64 = 5 * 60;
 
 #[derive(Template)]
 #[template(path = "console/backups.html")]
@@ -44,6 +43,8 @@ struct Row {
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let list = BackupClient::new(context.channel()).list(ListBackupsRequest {}).await?.into_inner();
+    let group = context.replica().group(GroupStatusRequest {}).await?.into_inner();
+    let findings = group.health.unwrap_or_default().findings;
     let quarantine = quarantine(context).await.unwrap_or_default();
 
     let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
@@ -62,8 +63,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
     Ok(context.show(&Backups {
-        frame: context.frame("Backups", command("backup list")).without_updates(),
-        status_card: status_card(context, &list),
+        frame: context.frame("Backups", command("backup list")),
+        status_card: status_card(context, &list, &findings),
         quarantine,
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
@@ -91,33 +92,63 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
         .await
 }
 
-fn status_card(context: &RequestContext, list: &ListBackupsResponse) -> StatusCard {
-    let due = context.relative(list.due);
-    let next = if list.due.is_some() {
-        format!("The next backup is due {}.", due.text())
-    } else {
-        "Scheduled backups start with the first heartbeat, change or confirmation after the restore.".to_owned()
-    };
-    let (tone, headline, detail) = match list.backups.first() {
-        _ if list.schedule.is_empty() => (
+/// The first problem with backups among the `findings` of the group, which `muster status` shows, too.
+fn problem(findings: &[HealthFinding]) -> Option<(ProblemKind, &str)> {
+    findings.iter().find_map(|finding| {
+        let kind = ProblemKind::with_label(&finding.kind)?;
+        (kind.wording().concern == Concern::Backups).then_some((kind, finding.text.as_str()))
+    })
+}
+
+fn status_card(
+    context: &RequestContext,
+    list: &ListBackupsResponse,
+    findings: &[HealthFinding],
+) -> StatusCard {
+    let (tone, headline, detail) = if list.schedule.is_empty() {
+        (
             Tone::Warn,
             "No scheduled backups".to_owned(),
             "This replica has no backup schedule.".to_owned(),
-        ),
-        _ if !list.error.is_empty() => {
-            (Tone::Bad, "The destination cannot be read".to_owned(), sentence(&list.error))
-        }
-        _ if list.due.is_some_and(|due| context.seconds_until(due) < -WRITING_SECONDS) => (
-            Tone::Warn,
-            "A backup is overdue".to_owned(),
-            format!("The backup was due {}. Check the log of the leader.", due.text()),
-        ),
-        None => (Tone::Idle, "No backup yet".to_owned(), next),
-        Some(last) => {
-            (Tone::Good, format!("Last backup {}", context.relative(last.written).text()), next)
-        }
+        )
+    } else if !list.error.is_empty() {
+        (Tone::Bad, "The destination cannot be read".to_owned(), sentence(&list.error))
+    } else if let Some((kind, text)) = problem(findings) {
+        let headline = match kind {
+            ProblemKind::BackupsFailing | ProblemKind::BackupsUnwritable => {
+                "Backups cannot be written"
+            }
+            ProblemKind::BackupsMissing => "No recent backup was found",
+            _ => "Backups need attention",
+        };
+        (Tone::Warn, headline.to_owned(), sentence(text))
+    } else {
+        newest_backup(context, list)
     };
-    StatusCard { subject: "Backups", url: String::new(), tone, headline, detail }
+    StatusCard { subject: "Backups", url: String::new(), tone, headline, detail, runbook: None }
+}
+
+/// The replicas report a problem only after it has lasted. Until then, the card is at least not green.
+fn newest_backup(context: &RequestContext, list: &ListBackupsResponse) -> (Tone, String, String) {
+    let due = context.relative(list.due);
+    let (tone, next) = match list.due {
+        Some(time) if context.seconds_until(time) < 0 => {
+            (Tone::Idle, format!("The next backup was due {}, and is not written yet.", due.text()))
+        }
+        Some(_) => (Tone::Good, format!("The next backup is due {}.", due.text())),
+        None => (
+            Tone::Good,
+            "Scheduled backups start with the first heartbeat, change or confirmation after the restore.".to_owned(),
+        ),
+    };
+
+    match list.backups.first() {
+        None => (Tone::Idle, "No backup yet".to_owned(), next),
+        Some(last) if last.bytes == 0 => (Tone::Warn, "The last backup is empty".to_owned(), next),
+        Some(last) => {
+            (tone, format!("Last backup {}", context.relative(last.written).text()), next)
+        }
+    }
 }
 
 fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {

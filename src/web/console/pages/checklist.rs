@@ -26,7 +26,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     failed.sort_by_key(|check| {
         Reverse(check.findings.iter().map(|it| badge(&it.severity).tone).max())
     });
-    let frame = context.frame("Checklist", muster("doctor")).without_updates();
+    let frame = context.frame("Checklist", muster("doctor"));
     Ok(context.show(&Checklist { frame, passed, failed }))
 }
 

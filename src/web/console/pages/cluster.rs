@@ -3,8 +3,8 @@
 use askama::Template;
 use muster_proto::v1::{
     Availability, ClusterDowntime, ClusterReport, DescribeRequest, DescribeResponse,
-    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome,
-    ProbeResult, ReportRequest,
+    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, ProbeOutcome, ProbeResult,
+    ReportRequest,
 };
 use muster_types::component::Component;
 use muster_views::availability::outages;
@@ -12,7 +12,6 @@ use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::notification_text;
 use muster_views::fleet::{NO_PROBES, probe_outcome_name};
 use muster_views::incident::IncidentList;
-use muster_views::silences::{is_maintenance, shown_name};
 use tonic::Status;
 
 use super::availability_bar::{
@@ -23,6 +22,7 @@ use super::events::EventList;
 use super::incidents::IncidentRows;
 use super::management::cluster::{ManagementCard, drift};
 use super::section::{Cell, Row, Section, column};
+use super::silences::{self, SilenceRows};
 use super::status_card::{StatusCard, worst_open};
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -47,7 +47,7 @@ struct ClusterPage<'a> {
     /// Who is told if the cluster fails.
     notification: String,
     is_unheard: bool,
-    silences: Vec<String>,
+    silences: SilenceRows,
     remarks: Vec<String>,
     /// Oldest first, each with its time.
     heartbeats: Vec<(Badge, String)>,
@@ -81,14 +81,17 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         with_downtimes: true,
         ..ReportRequest::default()
     };
-    let (described, incidents, report) = futures::join!(
+    let (described, incidents, report, silences) = futures::join!(
         describe(context),
         async { context.incident().list(incidents).await },
         async { context.fleet().report(report).await },
+        Box::pin(silences::list(context, "")),
     );
     let described = described?;
     let incidents = IncidentList::from(incidents?.into_inner()).incidents;
     let cluster = Cluster::from(present(described.cluster.clone())?);
+    let mut silences = silences?;
+    silences.retain(|silence| silences::covers(silence, &cluster));
     let report = report.map(tonic::Response::into_inner).unwrap_or_default();
     let history = report.clusters.iter().find(|it| it.id == id).cloned().unwrap_or_default();
     let results = RESULTS.map(|(result, badge)| {
@@ -113,7 +116,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         ],
         notification: notification_text(&cluster, &described),
         is_unheard: described.outage_receivers.is_empty(),
-        silences: cluster.silences.iter().map(|it| silence_remark(context, it)).collect(),
+        silences: SilenceRows::new(context, silences),
         remarks: remarks(&cluster),
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
         legend: results.into_iter().filter(|(_, heartbeats)| *heartbeats > 0).collect(),
@@ -221,6 +224,7 @@ fn available(availability: Option<&Availability>) -> StatusCard {
             tone: Tone::Idle,
             headline: "Unknown".to_owned(),
             detail,
+            runbook: None,
         };
     };
     let down = availability.confirmed_downtime.unwrap_or_default().seconds.unsigned_abs();
@@ -238,17 +242,19 @@ fn available(availability: Option<&Availability>) -> StatusCard {
         }
     };
     let headline = percent_text(ppm);
-    StatusCard { subject, url, tone, headline, detail }
+    StatusCard { subject, url, tone, headline, detail, runbook: None }
 }
 
 /// What else an operator must know about the state.
 fn remarks(cluster: &Cluster) -> Vec<String> {
     let is_shown_elsewhere = |flag: &Flag| matches!(flag, Flag::NoIncident | Flag::ProbeWarning);
-    cluster
-        .further_flags()
-        .filter(|it| !is_shown_elsewhere(it))
-        .map(|it| sentence(it.text()))
-        .collect()
+    let mut remarks = Vec::new();
+    if !cluster.silences.is_empty() {
+        remarks.push("The cluster is silenced, so its problems open no incident.".to_owned());
+    }
+    let flags = cluster.further_flags().filter(|it| !is_shown_elsewhere(it));
+    remarks.extend(flags.map(|it| sentence(it.text())));
+    remarks
 }
 
 /// Both addresses show the same form. Work on a cluster that is up is planned, but an outage is not.
@@ -258,21 +264,6 @@ fn silence_url(cluster: &Cluster) -> String {
     } else {
         url("/console/maintenance/start", &[("cluster", &cluster.id)])
     }
-}
-
-fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> String {
-    let counts = if is_maintenance(silence) { ", and counts as maintenance" } else { "" };
-    let author =
-        if silence.author.is_empty() { String::new() } else { format!(" by {}", silence.author) };
-    let end = match silence.end {
-        None => "has no end".to_owned(),
-        end => format!("ends {}", context.relative(end).text()),
-    };
-    format!(
-        "The cluster is silenced, so its problems open no incident. The silence {}{author} {end}{counts}. {}",
-        shown_name(silence),
-        sentence(&silence.reason)
-    )
 }
 
 fn facts(cluster: &Cluster) -> Vec<(&'static str, String)> {

@@ -38,6 +38,7 @@ pub(super) fn state_card(
         tone: Badge::of_cluster(cluster).tone,
         headline: heading(&condition.summary),
         detail: format!("{} {}", sentence(&condition.cause), start_text(&condition)),
+        runbook: None,
     };
     if cluster.recovered {
         return card;
@@ -67,6 +68,7 @@ pub(super) fn next_card(cluster: &Cluster, worst: Option<&Incident>) -> StatusCa
             tone: Tone::Info,
             headline: "Follow the runbook".to_owned(),
             detail: advice.to_owned(),
+            runbook: None,
         };
     }
 
@@ -84,5 +86,6 @@ pub(super) fn next_card(cluster: &Cluster, worst: Option<&Incident>) -> StatusCa
         tone: Tone::Good,
         headline: "On time".to_owned(),
         detail,
+        runbook: None,
     }
 }

@@ -169,13 +169,19 @@ pub(super) fn filter(context: &RequestContext) -> Result<ClusterFilter, Status> 
     });
     Ok(ClusterFilter {
         states: states.collect::<Result<_, _>>()?,
-        regions: context.all("region"),
-        tiers: context.all("tier"),
+        regions: listed(context, "region"),
+        tiers: listed(context, "tier"),
         selector: context.get("selector").trim().to_owned(),
         version: context.get("version").trim().to_owned(),
         text: context.get("text").trim().to_owned(),
         ..ClusterFilter::default()
     })
+}
+
+/// As in a flag of the command line, commas separate the values.
+fn listed(context: &RequestContext, name: &str) -> Vec<String> {
+    let lists = context.all(name);
+    lists.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()
 }
 
 pub(super) fn with_filter(command: Command, context: &RequestContext) -> Command {

@@ -51,7 +51,7 @@ impl Row {
             tone: tone(event),
             message: sentence(&event.message),
             detail: detail(event),
-            url: target_url(event),
+            url: target_url(context, event),
             time: context.relative(event.time),
         }
     }
@@ -82,12 +82,12 @@ fn detail(event: &FleetEvent) -> String {
     parts.join(" · ")
 }
 
-/// The page of the event's cluster, or else of its incident.
-fn target_url(event: &FleetEvent) -> Option<String> {
+/// The page of the event's cluster unless that is deleted, or else of its incident.
+fn target_url(context: &RequestContext, event: &FleetEvent) -> Option<String> {
     let is_about_incident =
         matches!(meaning(event), EventMeaning::Acknowledgement | EventMeaning::Closure);
     if let Some(details) = &event.details
-        && !details.cluster.is_empty()
+        && context.state.fleet().get(&details.cluster).is_some()
         && !is_about_incident
     {
         return Some(cluster_url(&details.cluster));

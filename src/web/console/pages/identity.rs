@@ -16,7 +16,7 @@ use super::section::{Cell, Filter, Row, Section, Sections, column, optional, pag
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
-use crate::console::request_context::{RequestContext, url};
+use crate::console::request_context::{RequestContext, own_page, url};
 use crate::console::text::{Badge, Tone, count, count_of, sentence};
 
 const PATH: &str = "/console/identity";
@@ -199,7 +199,8 @@ pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcom
     let user = user(context);
     let email = address_of(&user)?;
     let command = muster("user session revoke").flag("--user", email);
-    Form::new(context, &format!("End the sessions of {email}"), command, PATH)
+    let back = if context.was_sent("next") { own_page(context.get("next")) } else { PATH };
+    Form::new(context, &format!("End the sessions of {email}"), command, back)
         .effect(
             "The user is signed out of all browsers, this console and the command line. Their \
              refresh tokens are revoked, and their applications are notified. The user can sign \

@@ -44,6 +44,7 @@ struct Row {
     /// Who has acknowledged the incident, with their note; empty if no one has.
     acknowledged: String,
     opened: Time,
+    runbook_url: String,
     acknowledge_url: Option<String>,
 }
 
@@ -91,6 +92,7 @@ impl Row {
             message,
             acknowledged: acknowledged.unwrap_or_default(),
             opened: context.relative(incident.opened_at),
+            runbook_url: runbook_url(&incident.runbook),
             acknowledge_url: (may_acknowledge && is_waiting).then_some(form),
         }
     }
@@ -280,44 +282,64 @@ fn parse_id(id: &str) -> Result<u64, Status> {
 
 pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome {
     let ids = context.all("id");
+    let open = open_incidents(context, &ids).await?;
     let command = ids.iter().fold(muster("incident ack"), |command, id| command.argument(id));
-    let incidents = count_of(&ids, "incident");
-    let mut form = Form::new(
-        context,
-        &format!("Acknowledge {incidents}"),
-        command,
-        own_page(context.get("next")),
-    );
+    let title = format!("Acknowledge {}", count_of(&ids, "incident"));
+    let mut form = Form::new(context, &title, command, own_page(context.get("next")));
 
-    let mut earlier = Vec::new();
-    for (position, id) in ids.iter().take(page_size()).enumerate() {
+    for incident in open.iter().take(DESCRIBED_MAX) {
+        form = form.effect(sentence(&incident.message));
+    }
+    if open.len() > DESCRIBED_MAX {
+        form = form.effect(format!("And {} more.", open.len() - DESCRIBED_MAX));
+    }
+    let resolved = match ids.len() - open.len() {
+        0 => String::new(),
+        1 => " 1 incident is resolved already.".to_owned(),
+        several => format!(" {several} incidents are resolved already."),
+    };
+
+    let replaced = open.iter().filter_map(|incident| {
+        let earlier = acknowledgement(incident)?;
+        Some(format!(
+            "{} · {earlier}. A new note replaces that acknowledgement",
+            incident.heading()
+        ))
+    });
+    form.with_plan(Plan::of_lines(replaced.collect()))
+        .effect(format!(
+            "The receivers are notified that you are working on the incident, and get no reminders \
+             unless the severity increases.{resolved}"
+        ))
+        .field(Field::new("note", "Note", "").hint("For other operators; optional."))
+        .run("Acknowledge", async {
+            if open.is_empty() {
+                return Ok(format!("There is nothing to acknowledge.{resolved}"));
+            }
+            let request = AcknowledgeIncidentsRequest {
+                ids: open.iter().map(|incident| incident.id).collect(),
+                note: context.get("note").trim().to_owned(),
+            };
+            context.incident().acknowledge(request).await?;
+            Ok(format!("You have acknowledged {}.{resolved}", count_of(&open, "incident")))
+        })
+        .await
+}
+
+/// An incident can resolve while the user writes the note, which must not hinder the others.
+async fn open_incidents(context: &RequestContext, ids: &[String]) -> Result<Vec<Incident>, Status> {
+    if ids.is_empty() || ids.len() > page_size() {
+        return Err(Status::invalid_argument(format!(
+            "the URL must specify 1 to {PAGE_SIZE} incidents"
+        )));
+    }
+
+    let mut open = Vec::new();
+    for id in ids {
         let incident = Incident::from(present(find(context, id).await?.incident)?);
-        if position < DESCRIBED_MAX {
-            form = form.effect(sentence(&incident.message));
-        }
-        if let Some(text) = acknowledgement(&incident) {
-            earlier.push(format!(
-                "{} · {text}. A new note replaces that acknowledgement",
-                incident.heading()
-            ));
+        if incident.is_open() {
+            open.push(incident);
         }
     }
-    form = form.with_plan(Plan::of_lines(earlier));
-    if ids.len() > DESCRIBED_MAX {
-        form = form.effect(format!("And {} more.", ids.len() - DESCRIBED_MAX));
-    }
-
-    form.effect(
-        "The receivers are notified that you are working on the incident, and get no reminders \
-         unless the severity increases.",
-    )
-    .field(Field::new("note", "Note", "").hint("For other operators; optional."))
-    .run("Acknowledge", async {
-        let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
-        let request =
-            AcknowledgeIncidentsRequest { ids, note: context.get("note").trim().to_owned() };
-        context.incident().acknowledge(request).await?;
-        Ok(format!("You have acknowledged {incidents}."))
-    })
-    .await
+    Ok(open)
 }

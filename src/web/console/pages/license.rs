@@ -1,7 +1,7 @@
 //! The license, its use, and its activation.
 
 use askama::Template;
-use muster_base::license::{SELF_ADDRESS, SELF_ID, replacement};
+use muster_base::license::{SELF_ADDRESS, SELF_ID, TrustRoots, replacement};
 use muster_pachyderm::admin_v2::InspectClusterRequest;
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
 use muster_pachyderm::enterprise_v2;
@@ -9,8 +9,10 @@ use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest, GetActivationCodeRequest};
-use muster_proto::v1::ReportRequest;
+use muster_proto::v1::{ListIncidentsRequest, ReportRequest};
+use muster_state::fleet::count_licensed_clusters;
 use muster_state::rpcs;
+use muster_views::incident::{IncidentList, Topic};
 use muster_views::license::{License, LicenseState};
 use tonic::Status;
 
@@ -22,7 +24,7 @@ use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::RequestContext;
-use crate::console::text::{Time, number, or_dash};
+use crate::console::text::{Time, count, number, or_dash};
 use crate::console::{Outcome, problem};
 
 #[derive(Template)]
@@ -38,6 +40,12 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
     let license =
         License::from(present(context.fleet().report(request).await?.into_inner().license)?);
+    let one_of_each =
+        ListIncidentsRequest { limit_per_alert: 1, ..ListIncidentsRequest::default() };
+    let open =
+        IncidentList::from(context.incident().list(one_of_each).await?.into_inner()).incidents;
+    let about_license = open.iter().filter(|incident| incident.topic == Topic::License);
+
     let command = if context.may(rpcs::LICENSE_GET_ACTIVATION_CODE) {
         "license get-state"
     } else {
@@ -45,7 +53,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     };
     Ok(context.show(&LicensePage {
         frame: context.frame("License", muster(command)),
-        status_card: StatusCard::of_license(context, &license),
+        status_card: StatusCard::of_license(context, &license).with_worst(about_license),
         is_stored: license.state != LicenseState::None,
         facts: vec![
             ("State", license.state.name().to_lowercase()),
@@ -80,6 +88,7 @@ pub(in crate::console) async fn activate(context: &RequestContext) -> Outcome {
             .await;
         let active = active.map(|active| active.into_inner().activation_code).unwrap_or_default();
         losses = replacement::losses(&active, &activation_code);
+        losses.extend(shortfalls(context, &activation_code));
     }
 
     Form::new(context, "Activate a license", muster(command), "/console/license")
@@ -99,6 +108,27 @@ pub(in crate::console) async fn activate(context: &RequestContext) -> Outcome {
             Ok("The license is activated.".to_owned())
         })
         .await
+}
+
+/// How a code falls short of this fleet. Its activation reports if it cannot be read.
+fn shortfalls(context: &RequestContext, code: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    let Ok(inspection) = TrustRoots::default().inspect(code) else { return lines };
+    let Ok(claims) = inspection.claims else { return lines };
+
+    if context.seconds_until(claims.expiry) <= 0 {
+        lines.push("The new license has expired already".to_owned());
+    }
+    let registered = count_licensed_clusters(context.state.fleet(), context.state.enterprise());
+    if let Some(limit) = claims.max_clusters
+        && limit < registered
+    {
+        lines.push(format!(
+            "The fleet has {}, and the new license allows {limit}",
+            count(registered, "cluster")
+        ));
+    }
+    lines
 }
 
 async fn register_server(context: &RequestContext) -> Result<(), Status> {

@@ -62,6 +62,16 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     }))
 }
 
+/// The receiver that the URL names.
+pub(super) async fn find(context: &RequestContext) -> Result<ReceiverStatus, Status> {
+    let response = NotificationClient::new(context.channel()).list(ListReceiversRequest {}).await?;
+    let is_named = |status: &ReceiverStatus| {
+        status.receiver.as_ref().is_some_and(|receiver| receiver.name == context.get("name"))
+    };
+    let found = response.into_inner().receivers.into_iter().find(is_named);
+    found.ok_or_else(|| Status::not_found("this receiver does not exist"))
+}
+
 impl Row {
     fn new(context: &RequestContext, status: &ReceiverStatus) -> Row {
         let receiver = status.receiver.clone().unwrap_or_default();
@@ -75,6 +85,7 @@ impl Row {
         let actions = [
             link("Test", rpcs::NOTIFICATION_TEST),
             retry,
+            link(if receiver.paused { "Resume" } else { "Pause" }, rpcs::NOTIFICATION_SET),
             link("Edit", rpcs::NOTIFICATION_SET),
             link("Remove", rpcs::NOTIFICATION_REMOVE),
         ];
@@ -99,6 +110,9 @@ impl Row {
 }
 
 fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
+    if status.receiver.as_ref().is_some_and(|receiver| receiver.paused) {
+        return (Badge::new(Tone::Idle, "Paused"), "");
+    }
     if status.disabled {
         return (Badge::new(Tone::Bad, "Disabled"), "The receiver responded with status 410.");
     }
@@ -114,7 +128,7 @@ fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
     match errors.find(|error| !error.is_empty()) {
         Some(error) => (Badge::new(Tone::Bad, "Failing"), error.as_str()),
         None if !status.warnings.is_empty() => (Badge::new(Tone::Warn, "Check its clusters"), ""),
-        None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "Nothing sent"), ""),
+        None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "No notification yet"), ""),
         None => (Badge::new(Tone::Good, "Working"), ""),
     }
 }

@@ -10,7 +10,7 @@ use muster_views::cluster::Cluster;
 use muster_views::fleet::silenced_clusters;
 use muster_views::incident::{IncidentList, Topic};
 use muster_views::license::License;
-use muster_views::silences::shown_name;
+use muster_views::silences::{by_author, shown_name};
 use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
 
@@ -18,6 +18,7 @@ use super::events::{self, EventList};
 use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentRows, critical};
+use super::silences::covered_text;
 use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -43,8 +44,14 @@ struct Overview<'a> {
     first_steps: FirstSteps,
     events: EventList,
     silenced: String,
-    /// Name and end of the running ones.
-    windows: Vec<(String, Option<Time>)>,
+    windows: Vec<RunningSilence>,
+}
+
+struct RunningSilence {
+    /// Its name and its author.
+    title: String,
+    clusters: String,
+    end: Option<Time>,
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
@@ -97,9 +104,11 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let silences =
         if silenced > 0 { super::silences::list(context, "").await? } else { Vec::new() };
     let running = silences.iter().filter(|it| !it.waiting);
-    let windows = running
-        .take(WINDOWS)
-        .map(|it| (shown_name(it).to_owned(), it.end.map(|_| context.relative(it.end))));
+    let windows = running.take(WINDOWS).map(|it| RunningSilence {
+        title: format!("{}{}", shown_name(it), by_author(&it.author)),
+        clusters: covered_text(it),
+        end: it.end.map(|_| context.relative(it.end)),
+    });
     Ok(context.show(&Overview {
         frame: Frame {
             critical: critical(&incidents),

@@ -4,19 +4,19 @@ use askama::Template;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind,
-    ReceiverCredentials, SetReceiverRequest,
+    NotificationReceiver, NotificationReceiverKind as Kind, ReceiverCredentials, SetReceiverRequest,
 };
 use tonic::Status;
 
 use super::Tab;
-use super::notifications::{PATH, kind_name};
+use super::notifications::{PATH, find, kind_name};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
-use crate::console::inputs::clusters::{KnownClusters, entered_choice, shown_choice};
+use crate::console::inputs::clusters::{KnownClusters, emptied_choice, entered_selector};
+use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::count;
 
@@ -81,24 +81,29 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let name = context.get("name");
     let mut client = NotificationClient::new(context.channel());
-    let all = client.list(ListReceiversRequest {}).await?.into_inner().receivers;
-    let (stored, version) = all
-        .into_iter()
-        .filter_map(|status| Some((status.receiver?, status.version)))
-        .find(|(receiver, _)| receiver.name == name)
-        .ok_or_else(|| Status::not_found("this receiver does not exist"))?;
+    let status = find(context).await?;
+    let stored = present(status.receiver)?;
 
+    let objection = emptied_choice(context).await;
     let command = muster("receiver update").argument(name);
     let mut form = Form::new(context, &format!("Edit {name}"), command, PATH)
         .effect(
             "Credentials stay unless you enter new ones, and so does the part of a URL that is shown \
              as (secret). If you change the server, enter both again.",
         )
-        .field(Field::hidden("version", &version))
-        .fields(fields(context, &stored).await);
+        .objection(objection)
+.field(Field::hidden("version", &status.version))
+.fields(fields(context, &stored).await)
+.fields(removal_field(&status.credentials));
 
     let if_version = context.get("version").to_owned();
-    let request = SetReceiverRequest { replace: true, if_version, ..entered(context, stored) };
+    let reset_credentials = !context.checked("reset").is_empty();
+    let request = SetReceiverRequest {
+        replace: true,
+        reset_credentials,
+        if_version,
+        ..entered(context, stored)
+    };
     if context.is_post() {
         form = form.planned(Ok(Step::SetReceiver(request.clone())));
     }
@@ -153,13 +158,24 @@ async fn fields(context: &RequestContext, shown: &NotificationReceiver) -> Vec<F
     }
 
     fields.push(Field::new("severity", "Severity", &shown.min_severity).options(&SEVERITIES));
-    fields.extend(KnownClusters::fetch(context).await.fields(&shown_choice(&shown.selector)).all());
+    fields.extend(KnownClusters::fetch(context).await.fields(&shown.selector).all());
     // New receivers select regions by their label, but the command line can also set this filter.
     if !shown.regions.is_empty() {
         let regions = Field::new("regions", "Regions", &shown.regions.join(", "));
         fields.push(regions.hint("Separated by commas. Leave it empty for all regions."));
     }
     fields
+}
+
+/// The fields for credentials are always empty, so only this one shows that there are any.
+fn removal_field(stored_credentials: &[String]) -> Option<Field> {
+    if stored_credentials.is_empty() {
+        return None;
+    }
+    let text = format!("Remove the stored credentials ({})", stored_credentials.join(", "));
+    let field = Field::new("reset", "Credentials", "")
+        .hint("Like --reset-credentials. Those that you enter above are saved.");
+    Some(field.tags(vec![("yes".to_owned(), text)]))
 }
 
 fn destination_fields(shown: &NotificationReceiver) -> Vec<Field> {
@@ -209,7 +225,7 @@ fn entered(context: &RequestContext, stored: NotificationReceiver) -> SetReceive
     let receiver = NotificationReceiver {
         urls: words(context.get("url")),
         min_severity: text("severity"),
-        selector: entered_choice(context).to_selector(),
+        selector: entered_selector(context),
         regions: regions.filter(|region| !region.is_empty()).map(str::to_owned).collect(),
         email_from: text("from"),
         email_to: words(&context.get("to").replace([',', ';'], " ")),

@@ -118,7 +118,9 @@ impl Row {
         let status = report.status.as_ref();
         let member =
             leader.and_then(|leader| leader.members.iter().find(|member| member.id == report.id));
-        let lag = leader.zip(member.and_then(|member| member.matched_index));
+        // A new leader has the index 0 for a replica until that responds.
+        let matched = member.and_then(|member| member.matched_index).filter(|index| *index > 0);
+        let lag = leader.zip(matched);
         let lag = lag.map(|(leader, matched)| number(leader.last_index.saturating_sub(matched)));
         let is_learner = !report.voter && !report.observer_only;
         let waits = if is_learner { member.map(|member| &member.waits) } else { None };
@@ -191,7 +193,7 @@ impl Failure {
         Failure {
             name: format!("The {} {}", domain.kind, domain.name),
             detail: format!(
-                "{} of {} available.",
+                "{} of {} in contact with a leader.",
                 domain.available,
                 count(domain.voters.into(), "voting replica")
             ),

@@ -2,11 +2,11 @@
 
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::set_silence_request::Length;
-use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest};
+use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SetSilenceRequest};
 use muster_views::silences::{by_author, shown_name};
 
 use super::silence_form::{DURATIONS, entered_duration, notice};
-use super::silences::{PATH, find};
+use super::silences::{PATH, covered_text, find};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
@@ -39,12 +39,45 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
     let title = format!("Extend the silence {name}{}", by_author(&stored.author));
     let form = Form::new(context, &title, command, PATH)
         .effect(format!("{what} currently ends at {}.", Time::exact(stored.end).text()))
+        .effect(format!("It covers: {}", covered_text(&stored)))
         .field(Field::hidden("version", &stored.version))
         .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
     Box::pin(form.run("Extend", action)).await
 }
 
+/// The words for one way to end a silence.
+struct Ending {
+    button: &'static str,
+    effect: &'static str,
+    result: &'static str,
+}
+
+impl Ending {
+    fn of(silence: &MaintenanceWindow, deletes_schedule: bool) -> Ending {
+        let recurs = !silence.schedule.is_empty();
+        let (button, effect, result) = if recurs && deletes_schedule {
+            (
+                "Delete the silence",
+                "The schedule is deleted, so the silence does not start again.",
+                "is deleted",
+            )
+        } else if recurs {
+            (
+                "End the silence",
+                "The silence starts again at its next scheduled time.",
+                "has ended until its next start",
+            )
+        } else if silence.waiting {
+            ("Cancel the silence", "The silence has not started, and is deleted.", "is cancelled")
+        } else {
+            ("End the silence", "The silence ends now.", "has ended")
+        };
+        Ending { button, effect, result }
+    }
+}
+
 pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
+    let stored = find(context).await?;
     let name = context.get("name");
     let author = context.get("author");
     let request = EndSilenceRequest {
@@ -54,21 +87,22 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
         if_version: context.get("entry").to_owned(),
         ..EndSilenceRequest::default()
     };
-    let (words, schedule) = if request.delete_schedule {
-        ("silence delete", "The schedule is deleted, so the silence does not start again.")
-    } else {
-        ("silence end", "A recurring silence starts again at its next scheduled time.")
-    };
 
-    let title = format!("End the silence {name}{}", by_author(author));
-    Form::new(context, &title, muster(words).flag("--author", author).argument(name), PATH)
-        .effect(END_EFFECT)
-        .effect(schedule)
-        .planned(Ok(Step::EndSilence(request.clone())))
-        .run("End the silence", async {
-            let result = context.fleet().end_silence(request).await?.into_inner();
-            let until = if result.current.is_empty() { "" } else { " until its next start" };
-            Ok(format!("The silence {name} has ended{until}."))
+    let Ending { button, effect, result } = Ending::of(&stored, request.delete_schedule);
+    let words =
+        if request.delete_schedule || stored.waiting { "silence delete" } else { "silence end" };
+    let title = format!("{button} {name}{}", by_author(&stored.author));
+    let mut form =
+        Form::new(context, &title, muster(words).flag("--author", author).argument(name), PATH)
+            .effect(format!("{effect} It covers: {}", covered_text(&stored)));
+    if !stored.waiting {
+        form = form.effect(END_EFFECT);
+    }
+
+    form.planned(Ok(Step::EndSilence(request.clone())))
+        .run(button, async {
+            context.fleet().end_silence(request).await?;
+            Ok(format!("The silence {name} {result}."))
         })
         .await
 }

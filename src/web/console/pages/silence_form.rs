@@ -15,7 +15,7 @@ use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::{
-    KnownClusters, all_clusters_field, check_scope, entered_choice,
+    KnownClusters, all_clusters_field, check_scope, emptied_choice, entered_selector,
 };
 use crate::console::inputs::times::{entered_time, picker_value, shown_zone, zone_field};
 use crate::console::request_context::RequestContext;
@@ -95,9 +95,11 @@ fn only_cluster(context: &RequestContext) -> &str {
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let name = context.get("name");
     let stored = find(context).await?;
+    let objection = emptied_choice(context).await;
 
     let command = muster("silence update --for 1h").flag("--author", &stored.author).argument(name);
     let form = Form::new(context, &format!("Edit the silence {name}"), command, PATH)
+        .objection(objection)
         .field(Field::hidden("version", &stored.version))
         .fields(cluster_fields(context, &stored).await);
     if !stored.schedule.is_empty() {
@@ -118,7 +120,16 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         .field(zone_field(zone))
         .field(duration_field(end.abs_diff(start)))
         .fields(purpose_fields(&stored));
-    save(context, form, "Save the silence", entered_request(context).map(as_update)).await
+    // The form shows only whole seconds, so it must not send the times that the user has kept.
+    let request = entered_request(context).map(|mut request| {
+        request.update = true;
+        request.start.take_if(|entered| entered.seconds == start);
+        request.length.take_if(
+            |entered| matches!(entered, Length::Duration(it) if it.seconds == end - start),
+        );
+        request
+    });
+    save(context, form, "Save the silence", request).await
 }
 
 pub(super) async fn cluster_fields(
@@ -127,7 +138,8 @@ pub(super) async fn cluster_fields(
 ) -> Vec<Field> {
     let choice = ClusterChoice { ids: shown.clusters.clone(), labels: shown.selector.clone() };
     let is_for_all = !shown.name.is_empty() && choice == ClusterChoice::default();
-    let mut fields = Vec::from(KnownClusters::fetch(context).await.fields(&choice).all());
+    let mut fields =
+        Vec::from(KnownClusters::fetch(context).await.fields(&choice.to_selector()).all());
     fields.push(all_clusters_field(is_for_all));
     fields
 }
@@ -161,7 +173,7 @@ pub(super) fn entered_duration(context: &RequestContext) -> Result<prost_types::
 /// Everything but the start.
 pub(super) fn entered_settings(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
     let ClusterChoice { ids, labels } = match only_cluster(context) {
-        "" => check_scope(context).map(|()| entered_choice(context))?,
+        "" => check_scope(context).map(|()| ClusterChoice::of(&entered_selector(context)))?,
         cluster => ClusterChoice { ids: vec![cluster.to_owned()], labels: String::new() },
     };
     if !ids.is_empty() && !labels.is_empty() {
@@ -183,10 +195,6 @@ pub(super) fn entered_settings(context: &RequestContext) -> Result<SetSilenceReq
 fn entered_request(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
     let start = entered_time(context, "start", TimeInput::start)?;
     Ok(SetSilenceRequest { start, ..entered_settings(context)? })
-}
-
-pub(super) fn as_update(request: SetSilenceRequest) -> SetSilenceRequest {
-    SetSilenceRequest { update: true, ..request }
 }
 
 pub(super) async fn save(

@@ -6,9 +6,7 @@ use muster_base::calendar::Zone;
 use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest};
 use tonic::Status;
 
-use super::silence_form::{
-    as_update, cluster_fields, duration_field, entered_settings, purpose_fields, save,
-};
+use super::silence_form::{cluster_fields, duration_field, entered_settings, purpose_fields, save};
 use super::silences::PATH;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -37,10 +35,11 @@ const WEEKS: [(&str, &str); 5] = [
 const DEFAULT_SECONDS: u64 = 7200;
 
 /// A schedule that the form can show without a cron expression.
+#[derive(PartialEq, Eq)]
 pub(super) struct Recurrence {
     hour: u8,
     minute: u8,
-    /// Entries of [`DAYS`].
+    /// Entries of [`DAYS`], in its order.
     days: Vec<(&'static str, &'static str)>,
     /// A value of [`WEEKS`].
     week: &'static str,
@@ -58,6 +57,8 @@ impl Recurrence {
             let code = day.strip_suffix(week)?;
             days.push(DAYS.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(code))?);
         }
+        days.sort_by_key(|day| DAYS.iter().position(|known| known == day));
+        days.dedup();
         Some(Recurrence { hour: hour.parse().ok()?, minute: minute.parse().ok()?, days, week })
     }
 
@@ -123,11 +124,22 @@ pub(super) async fn edit(
                 .required(),
         ),
     };
+    let zone = stored.time_zone.parse::<Zone>().unwrap_or_default();
     let form = form
-        .field(zone_field(stored.time_zone.parse::<Zone>().unwrap_or_default()))
+        .field(zone_field(zone))
         .field(duration_field(stored.duration.unwrap_or_default().seconds.unsigned_abs()))
         .fields(purpose_fields(stored));
-    save(context, form, "Save the silence", entered_request(context).map(as_update)).await
+    // Another spelling would count as a new schedule, and undo an extension of the running occurrence.
+    let recurrence = Recurrence::parse(&stored.schedule);
+    let request = entered_request(context).map(|mut request| {
+        request.update = true;
+        request
+            .schedule
+            .take_if(|entered| recurrence.is_some() && Recurrence::parse(entered) == recurrence);
+        request.time_zone.take_if(|entered| entered.as_str() == zone.name());
+        request
+    });
+    save(context, form, "Save the silence", request).await
 }
 
 fn entered_request(context: &RequestContext) -> Result<SetSilenceRequest, Status> {

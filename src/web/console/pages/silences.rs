@@ -3,6 +3,8 @@
 use askama::Template;
 use muster_proto::v1::{ListSilencesRequest, MaintenanceWindow, SummaryRequest};
 use muster_state::rpcs;
+use muster_state::selector::Selector;
+use muster_views::cluster::Cluster;
 use muster_views::fleet::silenced_text;
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
@@ -29,8 +31,31 @@ const RUNNING: Badge = Badge::new(Tone::Info, "Running");
 #[template(path = "console/silences.html")]
 struct Silences<'a> {
     frame: Frame<'a>,
-    rows: Vec<Row>,
+    list: SilenceRows,
     summary: String,
+}
+
+#[derive(Template)]
+#[template(path = "console/silence_list.html")]
+pub(super) struct SilenceRows {
+    rows: Vec<Row>,
+}
+
+impl SilenceRows {
+    /// The running silences come first.
+    pub(super) fn new(
+        context: &RequestContext,
+        mut silences: Vec<MaintenanceWindow>,
+    ) -> SilenceRows {
+        silences.sort_by_key(urgency::of_maintenance);
+        SilenceRows {
+            rows: silences.iter().take(ROWS_MAX).map(|it| Row::new(context, it)).collect(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
 }
 
 struct Row {
@@ -49,8 +74,7 @@ struct Row {
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
-    let mut silences = list(context, "").await?;
-    silences.sort_by_key(urgency::of_maintenance);
+    let silences = list(context, "").await?;
 
     let cut = if silences.len() > ROWS_MAX {
         format!(". The first {ROWS_MAX} entries are shown.")
@@ -59,7 +83,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     };
     Ok(context.show(&Silences {
         frame: context.frame("Silences", muster("silence list")),
-        rows: silences.iter().take(ROWS_MAX).map(|it| Row::new(context, it)).collect(),
+        list: SilenceRows::new(context, silences),
         summary: silenced_text(&summary) + &cut,
     }))
 }
@@ -85,6 +109,27 @@ pub(super) async fn find(context: &RequestContext) -> Result<MaintenanceWindow, 
         listed.silences.iter().filter(|it| shown_name(it) == context.get("name") && is_meant(it));
     let found = meant.min_by_key(|it| it.version != context.get("entry"));
     found.cloned().ok_or_else(|| Status::not_found("this silence does not exist"))
+}
+
+/// Whether the silence applies to the cluster, now or when it starts.
+pub(super) fn covers(silence: &MaintenanceWindow, cluster: &Cluster) -> bool {
+    if !silence.clusters.is_empty() {
+        return silence.clusters.contains(&cluster.id);
+    }
+    Selector::parse(&silence.selector)
+        .is_ok_and(|selector| selector.matches(|key| cluster.label(key)))
+}
+
+/// The first IDs of the silence's clusters, or its selector.
+pub(super) fn covered_text(silence: &MaintenanceWindow) -> String {
+    match silence.clusters.split_at_checked(IDS_MAX) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", first.join(", "), rest.len())
+        }
+        _ if !silence.clusters.is_empty() => silence.clusters.join(", "),
+        _ if silence.selector.is_empty() => "All clusters".to_owned(),
+        _ => silence.selector.clone(),
+    }
 }
 
 fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
@@ -129,14 +174,7 @@ impl Row {
             author: silence.author.clone(),
             is_maintenance: is_maintenance(silence),
             state: if silence.waiting { Badge::new(Tone::Idle, "Planned") } else { RUNNING },
-            clusters: match silence.clusters.split_at_checked(IDS_MAX) {
-                Some((first, rest)) if !rest.is_empty() => {
-                    format!("{} and {} more", first.join(", "), rest.len())
-                }
-                _ if !silence.clusters.is_empty() => silence.clusters.join(", "),
-                _ if silence.selector.is_empty() => "All clusters".to_owned(),
-                _ => silence.selector.clone(),
-            },
+            clusters: covered_text(silence),
             schedule: if silence.schedule.is_empty() {
                 String::new()
             } else {

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use muster_base::calendar::DAY_SECONDS;
+use muster_notifications::runbook::LOST_MAJORITY;
 use muster_proto::v1::{GroupHealth, HealthLevel, Liveness, LivenessCount, SummaryResponse};
 use muster_state::fleet::tiers::is_production;
 use muster_state::rpcs;
@@ -13,6 +14,7 @@ use muster_views::group_health::findings::{
 use muster_views::incident::{Incident, Topic};
 use muster_views::license::{License, LicenseState};
 
+use crate::console::manual::runbook_url;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::wording;
@@ -28,6 +30,8 @@ pub(super) struct StatusCard {
     pub(super) tone: Tone,
     pub(super) headline: String,
     pub(super) detail: String,
+    /// The URL of the runbook for the problem in the headline.
+    pub(super) runbook: Option<String>,
 }
 
 impl StatusCard {
@@ -43,10 +47,12 @@ impl StatusCard {
             self.headline = incident.heading();
             self.url.clone_from(&incident.page);
             self.detail.clear();
-        } else if incident.topic == Topic::Outage {
-            // The headline counts clusters, and the advice for one of them may not fit the others.
+        } else if incident.topic == Topic::Outage || self.runbook.is_some() {
+            // The advice would not fit the headline. That counts many clusters, or is about the loss of
+            // the quorum, after which no incident can open.
             return self;
         }
+        self.runbook = Some(runbook_url(&incident.runbook));
         self.detail = format!("{} {}", self.detail, incident.next_step);
         self
     }
@@ -78,6 +84,7 @@ impl StatusCard {
             tone,
             headline: headline.into(),
             detail,
+            runbook: (tone == Tone::Bad).then(|| runbook_url(LOST_MAJORITY.title())),
         }
     }
 
@@ -135,15 +142,26 @@ impl StatusCard {
         if silenced > 0 {
             detail = format!("{detail} Silences cover {}.", count(silenced, "outage"));
         }
-        StatusCard { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
+        StatusCard {
+            subject: "Fleet",
+            url: "/console/clusters".to_owned(),
+            tone,
+            headline,
+            detail,
+            runbook: None,
+        }
     }
 
     pub(super) fn of_license(context: &RequestContext, license: &License) -> StatusCard {
         let left = license.expires.map_or(0, |time| context.seconds_until(time));
+        let is_over_limit = license.max_clusters.is_some_and(|max| license.clusters > max);
         let valid = format!("Valid for {}", span(left.unsigned_abs()));
         let (tone, headline) = match &license.state {
             LicenseState::None => (Tone::Warn, "No license".to_owned()),
             LicenseState::Active if license.unregistered => (Tone::Bad, "Not in force".to_owned()),
+            LicenseState::Active if left > 0 && is_over_limit => {
+                (Tone::Warn, "Too many clusters".to_owned())
+            }
             LicenseState::Active if left > LICENSE_NOTICE_SECONDS => (Tone::Good, valid),
             LicenseState::Active if left > 0 => (Tone::Warn, valid),
             LicenseState::Active => (Tone::Bad, "Expired, in its grace period".to_owned()),
@@ -171,6 +189,7 @@ impl StatusCard {
             tone,
             headline,
             detail,
+            runbook: None,
         }
     }
 }

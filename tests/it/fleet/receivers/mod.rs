@@ -4,6 +4,7 @@ mod agent_labels;
 mod errors;
 mod mass_loss;
 mod pagerduty;
+mod pause;
 mod rejections;
 mod service;
 mod slack;

@@ -93,7 +93,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
             "Approve",
             &url("/console/users/approve", &parameters),
         );
-        page.sections.push(held_reasons(&directory));
+        page.sections.push(held_reasons(context, &directory));
         page.sections.push(removals(context, "Waiting for approval", directory.held.as_ref()));
     }
     for gap in &directory.gaps {
@@ -125,7 +125,7 @@ fn removals(context: &RequestContext, title: &'static str, removals: Option<&Rem
     })
 }
 
-fn held_reasons(directory: &Directory) -> Section {
+fn held_reasons(context: &RequestContext, directory: &Directory) -> Section {
     let row = |reason: &HeldReason| {
         let parameters = [
             ("connector", directory.connector.as_str()),
@@ -140,9 +140,13 @@ fn held_reasons(directory: &Directory) -> Section {
             ],
         }
     };
+    let mut columns = vec![column("Reason"), column("Users")];
+    if context.may(rpcs::MANAGEMENT_DECIDE_REMOVALS) {
+        columns.push(column("Action"));
+    }
     Section {
         title: "Reasons",
-        columns: vec![column("Reason"), column("Users"), column("Action")],
+        columns,
         rows: directory.held_reasons.iter().map(row).collect(),
         ..Section::default()
     }

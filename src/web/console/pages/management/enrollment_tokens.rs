@@ -1,5 +1,6 @@
 //! Enrollment tokens: their list, their creation and their revocation.
 
+use muster_base::secrets::entropy;
 use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
     ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
@@ -14,6 +15,7 @@ use super::enrollment::PATH;
 use super::{Button, Instructions, Page, api, facts};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
+use crate::console::cookies::Cookie;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::KnownClusters;
@@ -56,7 +58,7 @@ pub(super) async fn section(context: &RequestContext) -> Result<Section, Status>
             column("Token"),
             column("Used"),
             optional("Expires"),
-            optional("For"),
+            column("For"),
             optional("Attributes"),
         ],
         empty:
@@ -86,8 +88,18 @@ pub(super) async fn section(context: &RequestContext) -> Result<Section, Status>
 pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
     let mut failure = Status::ok("");
     if context.is_post() {
+        let form_id = context.get("form-id");
+        if !form_id.is_empty() && context.cookies().get(Cookie::SentForm) == form_id {
+            let notice = "This form has created its token already. If you have not copied that token, revoke it and create another one.";
+            return Ok(context.done(PATH, notice));
+        }
+
         match send(context).await {
-            Ok(created) => return Ok(context.show(&created_page(context, created))),
+            Ok(created) => {
+                let mut response = context.show(&created_page(context, created));
+                context.cookies().set(&mut response, Cookie::SentForm, form_id);
+                return Ok(response);
+            }
             Err(status) => failure = status,
         }
     }
@@ -111,6 +123,7 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
     .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
     .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
     .field(cluster)
+    .field(Field::hidden("form-id", &entropy::uuid()))
     .field(Field::new("region", "Region", "").suggest(known.regions()))
     .field(Field::new("tier", "Tier", "").suggest(known.tiers()))
     .field(
@@ -154,11 +167,7 @@ fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse
     let title = format!("Enrollment token {}", token.id);
     let mut page = Page::new(context.frame(&title, Command::default()).without_updates());
     page.buttons.push(Button { text: "Done", url: PATH.to_owned(), style: Style::Plain });
-    page.banner(
-        Tone::Warn,
-        "Copy the token now. It is not shown again: reloading this page creates another one."
-            .to_owned(),
-    );
+    page.banner(Tone::Warn, "Copy the token now. It is not shown again.".to_owned());
     page.facts = facts([
         ("for", scope(&token).to_owned()),
         ("used", uses_text(&token)),
@@ -190,8 +199,14 @@ pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
     if id.is_empty() {
         return Err(Status::invalid_argument("the URL does not specify a token"));
     }
+    let found = api(context).list_enrollment_tokens(ListEnrollmentTokensRequest {}).await?;
+    let token = found.into_inner().tokens.into_iter().find(|token| token.id == id);
+    let token =
+        token.ok_or_else(|| Status::not_found("this token has expired, or is revoked already"))?;
+
     let command = muster("cluster enrollment-token revoke").argument(id);
-    Form::new(context, &format!("Revoke the enrollment token {id}"), command, PATH)
+    Form::new(context, &format!("Revoke the enrollment token {}", name(&token)), command, PATH)
+        .effect(format!("For: {}. Used: {}.", scope(&token), uses_text(&token)))
         .effect(
             "The token stops working immediately. The clusters that it has enrolled stay enrolled.",
         )

@@ -277,6 +277,7 @@ fn status_card(group: &Group) -> StatusCard {
         tone,
         headline,
         detail: detail.to_owned(),
+        runbook: None,
     }
 }
 

@@ -18,6 +18,7 @@ use super::{Confirmation, Link, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
+use crate::console::inputs::clusters::emptied_choice;
 use crate::console::inputs::times::shown_zone;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
@@ -35,7 +36,11 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
             .await;
     }
 
-    let form = form(context, &entered(context), context.get("version")).await;
+    let objection = emptied_choice(context).await;
+    let form = form(context, &entered(context), context.get("version")).await.objection(objection);
+    if form.open_objection().is_some() {
+        return form.run("Show the plan", async { Ok(String::new()) }).await;
+    }
     let plan = match rehearse(context).await {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,

@@ -15,8 +15,7 @@ use crate::console::command::{Command, muster};
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::{
-    KnownClusters, all_clusters_field, check_scope, entered_choice, is_for_all_clusters,
-    shown_choice,
+    KnownClusters, all_clusters_field, check_scope, entered_selector, is_for_all_clusters,
 };
 use crate::console::inputs::principals::{force_field, is_forced, known_principals};
 use crate::console::inputs::times::{entered_time, picker_value, shown_zone, zone_field};
@@ -71,8 +70,8 @@ pub(super) async fn form<'a>(
     };
     let [principal, principals] = principal_fields(context, policy).await;
     let [usual_roles, further_roles] = role_fields(policy);
-    let choice = shown_choice(&policy.selector);
-    let clusters = KnownClusters::fetch(context).await.fields(&choice);
+    let clusters = KnownClusters::fetch(context).await.fields(&policy.selector);
+    let is_unfolded = clusters.has_typed_terms || uses_further_fields(context, policy);
     let is_stored = !context.get("policy").is_empty() && context.get("name").is_empty();
     let is_for_all = if is_stored { is_for_all(policy) } else { is_for_all_clusters(context) };
 
@@ -80,17 +79,13 @@ pub(super) async fn form<'a>(
     further.extend(rare_fields(context, policy));
     Form::new(context, &title, command(policy), &back(context))
         .effect("The next page shows the affected clusters before anything changes.")
-        .fields([Field::hidden("version", version), principal, usual_roles])
+        .fields([Field::hidden("version", version), clusters.shown, principal, usual_roles])
         .fields([clusters.ids.label("Where"), clusters.labels, all_clusters_field(is_for_all)])
         .field(Field::new("duration", "For how long", context.get("duration")).options(&DURATIONS))
-        .further_fields(further, uses_further_fields(context, policy, &choice))
+        .further_fields(further, is_unfolded)
 }
 
-fn uses_further_fields(
-    context: &RequestContext,
-    policy: &AccessPolicy,
-    choice: &ClusterChoice,
-) -> bool {
+fn uses_further_fields(context: &RequestContext, policy: &AccessPolicy) -> bool {
     let has_further_role = policy.roles.iter().any(|role| !is_among(&USUAL_ROLES, role));
     let texts = [
         context.get("policy"),
@@ -98,7 +93,6 @@ fn uses_further_fields(
         &policy.name,
         &policy.project,
         &policy.description,
-        &choice.labels,
     ];
     has_further_role
         || policy.take_over
@@ -185,7 +179,7 @@ pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
     let roles = context.checked("roles").join(" ").replace(',', " ");
     AccessPolicy {
         name: text("name"),
-        selector: entered_choice(context).to_selector(),
+        selector: entered_selector(context),
         principals: principals.filter(|line| !line.is_empty()).map(principal_of).collect(),
         roles: roles.split_whitespace().map(str::to_owned).collect(),
         project: text("project"),

@@ -169,7 +169,10 @@ fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &s
     if page.frame.context.may(access::EXTRACT_TOKENS) {
         let roles = url(access::ROLES_PATH, &[("principal", principal)]);
         page.buttons.push(Button { text: "Set roles at Muster", url: roles, style: Style::Plain });
-        let sign_out = url("/console/identity/end-sessions", &[("user", principal)]);
+        let sign_out = url(
+            "/console/identity/end-sessions",
+            &[("user", principal), ("next", page.frame.context.url())],
+        );
         page.buttons.push(Button { text: "End sessions", url: sign_out, style: Style::Plain });
     }
     page.offer(
