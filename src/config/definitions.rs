@@ -374,7 +374,7 @@ settings! {
         "",
         "Logo on the sign-in pages: a PNG, JPEG, WebP or SVG image of at most 64 KiB.",
     ),
-    BRAND_COLOR = single("brand-color", "COLOUR", "", "Colour of the sign-in pages' buttons, such as #1a56db."),
+    BRAND_COLOR = single("brand-color", "COLOR", "", "Color of the sign-in pages' buttons, such as #1a56db."),
     BRAND_HELP_URL = single("brand-help-url", "URL", "", "Address of a help link on the sign-in pages."),
     LOGIN_LIFETIME = single(
         "login-lifetime",

@@ -35,7 +35,11 @@ pub struct AgentSetup<'a> {
     pub has_private_ca: bool,
 }
 
+/// Step 1 is to save the token, which the guide, the command and the console each word differently.
+pub const FIRST_STEP_NUMBER: usize = 2;
+
 pub struct Step {
+    /// Names of files, commands and placeholders are in backticks.
     pub explanation: &'static str,
     pub to_paste: String,
 }
@@ -44,50 +48,64 @@ impl AgentSetup<'_> {
     /// The steps expect the token in the file `enrollment-token`.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps = vec![Step {
-            explanation: "If Pachyderm uses an external Postgres, that Postgres needs a database named \
-                          dex, or pachd does not start with the values below. Clusters that are \
-                          registered with an enterprise server often lack the database. Run this as \
-                          the administrator of Postgres, and replace PACHD_USER with pachd's user:",
-            to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
-        }];
-        steps.push(Step {
-            explanation: "Work in a separate directory for each cluster, with kubectl set to pachd's \
-                          namespace. These commands save the cluster's root token in the file \
-                          root-token, and generate a secret for Pachyderm's Console. If you activated \
-                          auth with pachctl, first write the token into that file yourself. Keep the \
-                          file, because the values below delete the Secret pachyderm-auth:",
+            explanation: "Work in a separate directory for each cluster, with `kubectl` set to \
+                          pachd's namespace. Save the cluster's root token, and generate a secret \
+                          for Pachyderm's Console. If you activated auth with `pachctl`, first \
+                          write the token into the file `root-token` yourself. Keep that file, \
+                          because the values below delete the Secret `pachyderm-auth`:",
             to_paste: SAVE_SECRETS.to_owned(),
-        });
-
+        }];
         if self.has_private_ca {
             steps.push(Step {
-                explanation: "Save Muster's CA certificate as ca.crt, and give it to pachd. If pachd or its \
-                              proxy already has a TLS Secret, first read \"Values of Pachyderm's chart\" on the \
-                              manual's page \"Enroll clusters\":",
+                explanation: "Save Muster's CA certificate as `ca.crt`, and give it to pachd with this \
+                          command. If pachd already has a TLS Secret, add `ca.crt` to that one \
+                          instead, and use its name in the values below. If Pachyderm's proxy has \
+                          a TLS Secret, also append the certificate to its `tls.crt`:",
                 // Console 2.7 mounts `tls.crt` of this Secret. Without a key, pachd ignores that file.
                 to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt --from-file=tls.crt=ca.crt".to_owned(),
             });
         }
         let [secret, install] = self.kubernetes_commands();
         steps.push(Step { explanation: "Store the secrets:", to_paste: secret });
+
         steps.push(Step {
-            explanation: "Upgrade Pachyderm's chart with these values in addition to yours. CLUSTER_URL is where users reach the \
-                          cluster, such as https://pachyderm.example:",
+            explanation: "Skip this step unless Pachyderm uses an external Postgres. That needs a \
+                          database named `dex`, or pachd does not start with the values below. \
+                          Members of an enterprise server often lack it. Run this as the \
+                          administrator of Postgres, with pachd's user as `PACHD_USER`:",
+            to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
+        });
+        steps.push(Step {
+            explanation: "Upgrade Pachyderm's chart with these values in addition to yours. \
+                          `CLUSTER_URL` is where users reach the cluster, such as \
+                          `https://pachyderm.example`:",
             to_paste: self.pachyderm_values(),
         });
 
         steps.push(Step {
-            explanation: "Install the agent. IMAGE is your image of Muster. Outside of Muster's repository, \
-                          give the path of the release's chart instead. If the cluster's users sign in \
-                          through another provider, add --set enrollment.replaceLogin=true:",
+            explanation: "Install the agent. `IMAGE` is your image of Muster. Outside of Muster's \
+                          repository, give the path of the release's chart instead. If the \
+                          cluster's users sign in through another provider, add `--set \
+                          enrollment.replaceLogin=true`:",
             to_paste: install,
         });
         steps.push(Step {
-            explanation: "Or run the agent without Kubernetes. Add --replace-login if users sign in through \
-                          another provider, and --console-secret-file console-secret for Pachyderm's Console:",
+            explanation: "Without Kubernetes, run this command instead of the previous one. Add \
+                          `--replace-login` if users sign in through another provider, and \
+                          `--console-secret-file console-secret` for Pachyderm's Console:",
             to_paste: self.agent_command(),
         });
         steps
+    }
+
+    /// All steps for a terminal. The explanations have no backticks, which a shell could execute.
+    pub fn steps_text(&self) -> String {
+        let mut text = "\n# 1. Save the token in the file enrollment-token.\n".to_owned();
+        for (number, step) in (FIRST_STEP_NUMBER..).zip(self.steps()) {
+            let heading = format!("# {number}. {}", step.explanation.replace('`', ""));
+            text.extend(["\n", heading.as_str(), "\n", step.to_paste.as_str(), "\n"]);
+        }
+        text
     }
 
     pub fn pachyderm_values(&self) -> String {
@@ -194,6 +212,22 @@ pub fn uses_text(token: &EnrollmentToken) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_steps_are_numbered_without_gaps_and_start_with_the_common_case() {
+        for (has_private_ca, count) in [(false, 7), (true, 8)] {
+            let setup = AgentSetup { cluster: "a", server: "m:443", issuer: "", has_private_ca };
+            let text = setup.steps_text();
+
+            let headings: Vec<&str> = text.lines().filter(|it| it.starts_with("# ")).collect();
+            assert_eq!(headings.len(), count, "{text}");
+            for (number, heading) in (1_usize..).zip(headings) {
+                assert!(heading.starts_with(&format!("# {number}. ")), "{text}");
+            }
+            assert!(text.contains("# 2. Work in a separate directory"), "{text}");
+            assert!(!text.contains('`'), "{text}");
+        }
+    }
 
     #[test]
     fn an_id_stays_text_and_a_private_ca_reaches_both_charts() {

@@ -124,14 +124,18 @@ class Comparison:
     clients: int
     etcd: Load
     muster: Load
-    rate_ratio: float
+
+    @property
+    def rate_ratio(self) -> float:
+        """Of the printed rates, so that a reader can check it."""
+        return self.muster.rate / self.etcd.rate
 
 
 def comparisons(results: Results) -> list[Comparison]:
     found = []
-    for row in results.matches("throughput", r"^(\d+) +median +\|(.+)\|(.+)\| +([\d.]+) "):
+    for row in results.matches("throughput", r"^(\d+) +median +\|(.+)\|(.+)\| +[\d.]+ "):
         etcd, muster = (Load(*map(float, row[group].split())) for group in (2, 3))
-        found.append(Comparison(int(row[1]), etcd, muster, float(row[4])))
+        found.append(Comparison(int(row[1]), etcd, muster))
     return found
 
 
@@ -249,11 +253,11 @@ def headlines(results: Results) -> str:
             f"{use.peak_mib:.0f} MiB of memory and {use.processor_percent:.0f} % of a core",
         ],
         [
-            f"heartbeats per second with {busiest.clients} clients, each synced to disk",
+            f"median of heartbeats per second with {busiest.clients} clients, each synced to disk",
             f"about {round(busiest.muster.rate, -2):,.0f}, which is {busiest.rate_ratio:.1f} times the puts of etcd 3.7",
         ],
         [
-            "time without a response when the leader is killed",
+            "median time without a response when the leader is killed",
             f"{silence['Muster'] / 1000:.2f} s, against {silence['etcd'] / 1000:.2f} s with etcd",
         ],
     ]

@@ -77,7 +77,7 @@ fn with_hint_of_own_clusters(failure: Failure) -> Failure {
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Query {
-    /// E-mail address or login name of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
+    /// Email address or login name of a user, or `group:NAME` or `robot:NAME`. By default, `list` prints everybody.
     principal: Option<String>,
     /// Print the roles of everybody, at Muster and at the clusters.
     #[arg(long, conflicts_with = "principal")]

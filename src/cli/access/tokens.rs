@@ -23,10 +23,10 @@ pub(crate) enum Token {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only the tokens of this e-mail address or `robot:NAME`.
+    /// Only the tokens of this email address or `robot:NAME`.
     #[arg(long, value_name = "PRINCIPAL")]
     owner: Option<String>,
-    /// Only the tokens that this e-mail address or `robot:NAME` has created.
+    /// Only the tokens that this email address or `robot:NAME` has created.
     #[arg(long, value_name = "PRINCIPAL")]
     created_by: Option<String>,
     #[command(flatten)]

@@ -164,13 +164,11 @@ fn address_for_clusters(server: &Server, shared_address: String) -> String {
 /// Standard output has only the token, for scripts.
 fn print_steps(token: &EnrollmentToken, setup: &AgentSetup<'_>) {
     output::write_stderr_line(&format!(
-        "enrollment token {} is valid until {}: save it in the file enrollment-token",
+        "enrollment token {} is valid until {}",
         token.id,
         whole_seconds(token.expires_at.as_ref())
     ));
-    for step in setup.steps() {
-        output::write_stderr(&format!("\n# {}\n{}\n", step.explanation, step.to_paste));
-    }
+    output::write_stderr(&setup.steps_text());
     output::write_stderr("\n");
 }
 

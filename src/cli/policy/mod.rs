@@ -86,7 +86,7 @@ pub(crate) struct Update {
     #[command(flatten)]
     clusters: ClusterEdit,
     /// Add a principal, and keep the others, which `--principal`, `--user` and `--group` would replace.
-    /// An e-mail address means a user. Can be repeated.
+    /// An email address means a user. Can be repeated.
     #[arg(long, value_name = "PRINCIPAL")]
     add_principal: Vec<String>,
     /// Remove a principal, and keep the others. Can be repeated.

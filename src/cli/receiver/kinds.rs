@@ -18,7 +18,7 @@ pub(crate) enum ReceiverKind {
     Teams,
     /// Triggers, acknowledges and resolves alerts with the Events API v2.
     Pagerduty,
-    /// Sends e-mail through a mail server.
+    /// Sends email through a mail server.
     Email,
     /// Gets only a periodic ping, so that another system notices when Muster is down.
     Watchdog,

@@ -58,7 +58,7 @@ pub(crate) enum LockCommand {
     },
     /// Let a locked user log in again. Revoked tokens stay revoked.
     ///
-    /// If the e-mail address belongs to another person now, use `muster user release` instead.
+    /// If the email address belongs to another person now, use `muster user release` instead.
     ///
     /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
     Unlock(UserArgs),

@@ -37,7 +37,7 @@ pub(crate) enum User {
     List(List),
     /// Print a person's accounts, addresses, groups, sessions, lock and roles.
     Describe(Describe),
-    /// Allow a new user to reuse a locked e-mail address or account. The previous owner stays
+    /// Allow a new user to reuse a locked email address or account. The previous owner stays
     /// locked.
     Release(Release),
     /// Let a user who has lost their device enroll again for one-time codes, and end their sessions.
@@ -69,7 +69,7 @@ pub(crate) struct Describe {
 
 #[derive(Debug, Args)]
 pub(crate) struct Release {
-    /// The locked e-mail address that the new user needs.
+    /// The locked email address that the new user needs.
     user: String,
     /// Release this account instead of the address, if the directory has reused its ID.
     #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]

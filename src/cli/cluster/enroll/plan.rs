@@ -423,7 +423,7 @@ impl Enrollment<'_> {
         Ok(())
     }
 
-    /// A login at Muster, with the redirect URI and the e-mail check of pachd's current login.
+    /// A login at Muster, with the redirect URI and the email check of pachd's current login.
     fn new_login(&self, plan: &mut EnrollPlan, issuer: String, client_id: &str) -> OidcConfig {
         let current = plan.facts.login.as_ref();
         let redirect_uri = match (current, &plan.progress.redirect) {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use expect_test::expect_file;
-use muster_views::enrollment::AgentSetup;
+use muster_views::enrollment::{AgentSetup, FIRST_STEP_NUMBER};
 
 const START: &str = "<!-- generated from src/views/enrollment.rs -->\n";
 const END: &str = "<!-- end of the generated steps -->\n";
@@ -18,8 +18,9 @@ fn the_guide_has_the_printed_steps_of_an_enrollment() {
         has_private_ca: true,
     };
     let mut steps = String::new();
-    for step in setup.steps() {
-        steps.extend(["\n", step.explanation, "\n\n```text\n", &step.to_paste, "\n```\n"]);
+    for (number, step) in (FIRST_STEP_NUMBER..).zip(setup.steps()) {
+        let item = format!("{number}. {}", step.explanation);
+        steps.extend(["\n", item.as_str(), "\n\n```text\n", step.to_paste.as_str(), "\n```\n"]);
     }
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/management.md");

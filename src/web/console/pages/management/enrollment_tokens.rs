@@ -175,14 +175,16 @@ fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse
         ("attributes", attributes(&token)),
     ]);
 
-    let mut steps = vec![("Save the token in the file enrollment-token:", created.secret)];
-    let mut server = created.shared_address.as_str();
-    if server.is_empty() {
-        server = "MUSTER_ADDRESS";
-        let explanation = "Below, MUSTER_ADDRESS is the gRPC address of Muster, such as \
-                           grpcs://muster.example:31650.";
-        steps.push((explanation, String::new()));
-    }
+    let (server, first_step) = if created.shared_address.is_empty() {
+        (
+            "MUSTER_ADDRESS",
+            "Save the token in the file enrollment-token. In the later steps, MUSTER_ADDRESS is \
+             the gRPC address of Muster, such as grpcs://muster.example:31650.",
+        )
+    } else {
+        (created.shared_address.as_str(), "Save the token in the file enrollment-token:")
+    };
+    let mut steps = vec![(first_step, created.secret)];
     let setup = AgentSetup {
         cluster: &token.cluster,
         server,
