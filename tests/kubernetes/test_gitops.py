@@ -185,11 +185,13 @@ def test_gateway():
     values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a"}], "grpc": {"host": "b.example"}}}
     older = render(values, flags=["--api-versions", f"{GATEWAY}/v1,{GATEWAY}/v1alpha2"])
     assert routes(older) == {("v1alpha2", "TLSRoute", "b.example", "a"): {"": 31650}}
-    plaintext = render(values | {"tls": {"enabled": False}})
+    licensed = {"license": {"key": {"existingSecret": "license"}}}
+    plaintext = render(values | licensed | {"tls": {"enabled": False}})
     assert routes(plaintext) == {("v1", "GRPCRoute", "b.example", "a"): {"": 31650}}
     assert plaintext["Service/pach-enterprise"]["spec"]["ports"][0]["appProtocol"] == "kubernetes.io/h2c"
 
     values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a"}]}, "identity": {"host": "b.example"}}
+    values |= licensed
     shared = render(values | {"sharedPort": {"enabled": True}})
     assert routes(shared) == {("v1", "HTTPRoute", "b.example", "a"): {"/": 80}}
     assert shared["HTTPRoute/muster"]["spec"]["rules"][0]["backendRefs"][0]["name"] == "pachyderm-proxy"

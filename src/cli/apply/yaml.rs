@@ -13,8 +13,8 @@ use super::problem::{EntryProblem, Problems, Source, SourceLocation};
 use super::yaml_tree::{self, Entry, Node};
 
 /// All other fields are texts, also if they look like numbers.
-const SWITCHES: [&str; 6] =
-    ["muted", "maintenance", "take_over", "public", "device_flow", "client_credentials"];
+const SWITCHES: [&str; 7] =
+    ["muted", "paused", "maintenance", "take_over", "public", "device_flow", "client_credentials"];
 
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
     // Tabs are valid in JSON, but not in YAML.

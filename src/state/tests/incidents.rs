@@ -317,7 +317,7 @@ fn an_occurrence_can_be_ended_and_a_schedule_deleted() {
     let replica = monitored(&format!("{script}\n370 maintenance-end m delete=yes"), 500);
     let expected = [120, 180, 240, 250, 360, 370].map(|minute| {
         let what = if minute % 120 == 0 { "started for 1h" } else { "ended" };
-        format!("{minute} maintenance m of all clusters {what}")
+        format!("{minute} silence m of all clusters {what}")
     });
     assert_eq!(maintenance_events(&replica), expected);
 }

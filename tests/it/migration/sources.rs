@@ -430,7 +430,7 @@ async fn an_import_lists_what_the_group_does_not_accept() {
 
     admin.ok(&["auth", "revoke", "--token", &upstream_text("robot-token")]);
     let revoked = "not migrated: token robot:ci: the group has revoked it";
-    assert_fails(&migrate(&cli, &postgres, &flags), 0, revoked);
+    assert_fails(&migrate(&cli, &postgres, &flags), 7, revoked);
 
     let (muster, url) = (env!("CARGO_BIN_EXE_muster"), postgres.url());
     let line = format!("'{muster}' migrate database --postgres '{url}' {}", flags.join(" "));

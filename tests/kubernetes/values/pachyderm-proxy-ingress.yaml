@@ -2,7 +2,7 @@
 deployTarget: LOCAL
 console: {enabled: false}
 enterpriseServer: {enabled: true}
-pachd: {enabled: false}
+pachd: {enabled: false, activateAuth: false}
 ingress:
   enabled: true
   host: enterprise.example

@@ -5,3 +5,4 @@ sharedPort:
   service: {type: NodePort, nodePorts: {http: 32080, https: 32443}}
 restore: {backup: latest, from: /old, existingClaim: old-backups, dropTokens: true, resetClock: true, lostDataKey: true}
 backup: {encryption: {enabled: false}}
+license: {key: {existingSecret: license}}

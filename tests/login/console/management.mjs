@@ -169,7 +169,7 @@ export function managementScenarios(site, pictures) {
       await fill(page, { uses: '2' });
       await follow(page, button(page, 'Create the token'));
       const enrollmentToken = await page.locator('#instructions code').first().innerText();
-      assert.match(await page.locator('#instructions').innerText(), /1\. Save the token[^]*2\. Work in a separate directory/);
+      assert.match(await page.locator('#instructions').innerText(), /1\. Save the token.*2\. Work in a separate directory/s);
       assert.deepEqual(await check(page, '/enrollment/token, created', pictures), []);
       const enroll = (id) => site.send('muster.v1.Management/Enroll', { ...site.enrollment(id), enrollmentToken }, '');
       assert.deepEqual((await (await enroll('guest-1')).json()).labels, { team: 'guests' });

@@ -151,7 +151,8 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- $isRouted := or .Values.ingress.enabled .Values.gateway.enabled -}}
 {{- $isShared := and (include "muster.hasSharedPort" .) (or $isRouted (eq .Values.sharedPort.service.type "LoadBalancer")) -}}
 {{- $isSeparate := and (not .Values.sideBySide) (eq .Values.service.type "LoadBalancer") -}}
-{{- if and (or $isShared $isSeparate) (include "muster.awaitsLicense" .) -}}
+{{- $hasPlainRoute := and .Values.gateway.enabled .Values.gateway.grpc.host (not .Values.tls.enabled) -}}
+{{- if and (or $isShared $isSeparate $hasPlainRoute) (include "muster.awaitsLicense" .) -}}
   {{- fail "a LoadBalancer, an Ingress or a Gateway would publish a server without auth: set license.key, or add it after you have activated a license" -}}
 {{- end -}}
 {{- end -}}

@@ -42,7 +42,7 @@ spec:
 {{- end }}
 {{- $groups := list }}
 {{- $files := list "recording" "alerts" }}
-{{- if .Values.monitoring.prometheusRule.incidents }}
+{{- if $.Values.monitoring.prometheusRule.incidents }}
   {{- $files = append $files "incidents" }}
 {{- end }}
 {{- range $files }}

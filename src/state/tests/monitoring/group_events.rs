@@ -88,7 +88,7 @@ fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() 
         cluster c1 registered
         cluster c2 registered
         cluster c3 registered
-        80 % of the allowed number of clusters are registered
+        the number of clusters has reached at least 80 % of the limit of 5
         cluster c4 registered
         cluster new sent a heartbeat with an ID or secret that the restored group lacks"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
