@@ -246,11 +246,11 @@ def both_sources(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
     monitoring.wait(*escalation("MusterClusterUnknown"), f"Muster: [critical] unknown: {CLUSTER}")
     leader = lose_majority(group, monitoring)
-    unreachable = ["[FIRING:1] MusterReplicaUnreachable warning", "[RESOLVED] MusterReplicaUnreachable warning"]
-    monitoring.wait(unreachable[0], f"Muster: [warning] Replica r{leader} is unreachable")
+    # The optional route leaves this incident to Prometheus, whose rule waits longer than the test.
+    monitoring.wait(f"Muster: [warning] Replica r{leader} is unreachable")
     group.restart(leader)
-    monitoring.wait(unreachable[1], f"Muster: [resolved] Replica r{leader} is unreachable")
-    earlier = [*escalation("MusterClusterUnknown"), *NO_LEADER, *unreachable]
+    monitoring.wait(f"Muster: [resolved] Replica r{leader} is unreachable")
+    earlier = [*escalation("MusterClusterUnknown"), *NO_LEADER]
     ends = ["[RESOLVED] MusterClusterUnknown critical"]
     recover_cluster(group, monitoring, processes, earlier, ends)
 

@@ -25,7 +25,7 @@ impl AuditLog {
                 }
                 Some(Kind::AuditRecords(part)) => log.chain.extend(part.records),
                 Some(Kind::AuditBlock(block)) => {
-                    log.chain.extend(blocks::unpack(&block).unwrap_or_default())
+                    log.chain.extend(blocks::unpack(&block).unwrap_or_default());
                 }
                 kind => records.push(Record { kind }),
             }

@@ -197,6 +197,10 @@ async fn inject_fault(
     let (least, most) = strike.duration_ms();
     sleep(Duration::from_millis(rng.between(least, most))).await;
     strike.end(replicas)?;
+    if kind.may_stop_replicas() {
+        // A replica whose write has failed at the last moment is still exiting.
+        sleep(Duration::from_secs(2)).await;
+    }
     let healed = recorder.now();
 
     for ended in replicas.take_unexpected_exits() {

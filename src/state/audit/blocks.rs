@@ -194,7 +194,9 @@ mod tests {
                 assert_eq!(chain.last().unwrap().sequence, last);
 
                 let mut loaded = ChainRecords::default();
-                all.iter().for_each(|sequence| loaded.push(record(*sequence)));
+                for sequence in &all {
+                    loaded.push(record(*sequence));
+                }
                 assert!(loaded.stored().eq(chain.stored()), "{kept} up to {last}");
             }
         }

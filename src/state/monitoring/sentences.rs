@@ -50,13 +50,8 @@ pub fn event_sentence(event: &Event) -> String {
         Details::ProbeWarning { warning } => {
             format!("{cluster} has a warning{}", after(": ", warning))
         }
-        Details::SilenceStarted { target, reason } if event.duration.is_zero() => {
-            format!("{} started without an end{}", silence(subject, target), after(": ", reason))
-        }
         Details::SilenceStarted { target, reason } => {
-            // Its end was computed a moment before it started.
-            let duration = duration_words(Duration::from_secs(event.duration.started_seconds()));
-            format!("{} started for {duration}{}", silence(subject, target), after(": ", reason))
+            format!("{} started {}{}", silence(subject, target), length(event), after(": ", reason))
         }
         Details::SilenceEnded { target } => format!("{} ended", silence(subject, target)),
         Details::Disruption { kind, troubled, total, problem } => {
@@ -321,6 +316,15 @@ pub fn downtime_cause(downtime: &Downtime) -> &str {
         DowntimeCause::Excused => "Muster could not receive heartbeats",
         DowntimeCause::NotStarted => "the cluster had not sent its first heartbeat",
     }
+}
+
+/// The length of a silence that starts.
+fn length(event: &Event) -> String {
+    if event.duration.is_zero() {
+        return "without an end".to_owned();
+    }
+    // Its end was computed a moment before it started.
+    format!("for {}", duration_words(Duration::from_secs(event.duration.started_seconds())))
 }
 
 fn whole_seconds(duration: Duration) -> String {

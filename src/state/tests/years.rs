@@ -74,20 +74,20 @@ impl Years {
     fn login(&mut self) -> [ServedCall; 2] {
         self.logins += 1;
         // Real requests have random IDs and ports, which cannot be compressed.
-        let random = hex::encode(muster_state::secret::token_digest(&self.logins.to_string()));
-        let port = u16::from_str_radix(&random[..4], 16).unwrap();
-        let user = u64::from_str_radix(&random[4..12], 16).unwrap() % self.scaled(2000);
+        let random = muster_state::secret::token_digest(self.logins.to_string());
+        let port = u16::from_le_bytes([random[0], random[1]]);
+        let user = u64::from(u16::from_le_bytes([random[2], random[3]])) % self.scaled(2000);
         let peer = format!("10.20.{}.{}:{port}", user / 250, user % 250);
         [
             (
                 "dex/callback",
                 "login-to-client:pachd-by-connector:company".to_owned(),
-                &random[..32],
+                hex::encode(&random[..16]),
             ),
             (
                 "auth_v2.API/Authenticate",
                 format!("token-of-user:employee{user}@company.example"),
-                &random[32..],
+                hex::encode(&random[16..]),
             ),
         ]
         .map(|(method, resource, id)| {

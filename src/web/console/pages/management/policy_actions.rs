@@ -49,10 +49,10 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         let name = present(plan.current)?.name;
         return form.run_then("Show the plan", &policy_url(&name), save(context)).await;
     }
-    show_plan(context, &plan).await
+    show_plan(context, &plan)
 }
 
-async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
+fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     let policy = present(plan.current.clone())?;
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
