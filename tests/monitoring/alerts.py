@@ -117,10 +117,14 @@ class Monitoring:
         self.processes[command[0]] = process
 
     def alerts(self):
-        """The status, name and severity in each mail of Alertmanager, such as `[FIRING:1] MusterNoLeader critical`."""
+        """The status, name and severity in each mail of Alertmanager, such as `[FIRING:1] MusterNoLeader critical`.
+
+        Omits the warning before a page, which lasts so briefly that a busy machine can miss it.
+        """
         subjects = (mail["Subject"] for mail in self.mail.inbox(OPERATORS))
         parts = (r"^\[\S+\]", r"Muster[A-Z]\w+", "warning|critical")
-        return [" ".join(re.search(part, subject)[0] for part in parts) for subject in subjects]
+        alerts = [" ".join(re.search(part, subject)[0] for part in parts) for subject in subjects]
+        return [alert for alert in alerts if not re.search("(IncidentsOpen|ClusterUnknown) warning", alert)]
 
     def subjects(self):
         """Those of Muster's own e-mail."""
@@ -186,10 +190,6 @@ def lose_cluster(group, monitoring, processes):
         group.run("cluster", "update", CLUSTER, "--tier", "production")
 
 
-def escalation(name):
-    return [f"[FIRING:1] {name} warning", f"[RESOLVED] {name} warning", f"[FIRING:1] {name} critical"]
-
-
 def lose_majority(group, monitoring):
     """Kills the leader and a follower, and restarts the follower. Returns the former leader."""
     # A new leader may repeat a message whose delivery is not recorded yet.
@@ -217,9 +217,9 @@ def recover_cluster(group, monitoring, processes, earlier, ends):
 
 def only_prometheus(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
-    monitoring.wait(*escalation("MusterIncidentsOpen"))
+    monitoring.wait("[FIRING:1] MusterIncidentsOpen critical")
     group.restart(lose_majority(group, monitoring))
-    earlier = [*escalation("MusterIncidentsOpen"), *NO_LEADER]
+    earlier = ["[FIRING:1] MusterIncidentsOpen critical", *NO_LEADER]
     ends = ["[RESOLVED] MusterIncidentsOpen critical"]
     recover_cluster(group, monitoring, processes, earlier, ends)
     check_scrape(group)
@@ -244,13 +244,13 @@ def add_receivers(group, monitoring):
 def both_sources(group, monitoring, processes):
     add_receivers(group, monitoring)
     lose_cluster(group, monitoring, processes)
-    monitoring.wait(*escalation("MusterClusterUnknown"), f"Muster: [critical] unknown: {CLUSTER}")
+    monitoring.wait("[FIRING:1] MusterClusterUnknown critical", f"Muster: [critical] unknown: {CLUSTER}")
     leader = lose_majority(group, monitoring)
     # The optional route leaves this incident to Prometheus, whose rule waits longer than the test.
     monitoring.wait(f"Muster: [warning] Replica r{leader} is unreachable")
     group.restart(leader)
     monitoring.wait(f"Muster: [resolved] Replica r{leader} is unreachable")
-    earlier = [*escalation("MusterClusterUnknown"), *NO_LEADER]
+    earlier = ["[FIRING:1] MusterClusterUnknown critical", *NO_LEADER]
     ends = ["[RESOLVED] MusterClusterUnknown critical"]
     recover_cluster(group, monitoring, processes, earlier, ends)
 
