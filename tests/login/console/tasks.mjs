@@ -75,7 +75,7 @@ export function taskScenarios(site) {
       await send('Set the roles');
       assert.match(await page.getByLabel('Effects').innerText(), /robot:typed loses the role debugger/);
       await send('Set the roles');
-      assert.equal(await page.getByRole('status').innerText(), 'robot:typed now has fleetViewer, licenseAdmin.');
+      assert.equal(await page.getByRole('status').innerText(), 'robot:typed has got licenseAdmin, and has lost debugger.');
 
       await page.goto(`${site.url}/cluster/silence?id=contested`);
       await page.context().clearCookies();
