@@ -1,7 +1,10 @@
 //! Turns a record into a sentence. The stored resource has the form `KIND:NAME: CHANGE`, and may be
 //! truncated. Whatever is not recognized appears unchanged.
 
+use std::time::Duration;
+
 use muster_proto::v1::AuditRecord;
+use muster_state::texts::duration_words;
 
 use super::actions::{action_of, method, past_tense};
 use crate::directory::TimeFormat;
@@ -71,8 +74,8 @@ fn listed(rpc: &str, resource: &str) -> Option<Predicate> {
 fn with_duration(change: &str) -> String {
     let replaced = change.split_once(" seconds").and_then(|(before, after)| {
         let (start, number) = before.rsplit_once(' ')?;
-        let milliseconds = number.parse::<u64>().ok()?.checked_mul(1000)?;
-        Some(format!("{start} {}{after}", muster_text::format_duration(milliseconds)))
+        let duration = Duration::from_secs(number.parse().ok()?);
+        Some(format!("{start} {}{after}", duration_words(duration)))
     });
     replaced.unwrap_or_else(|| change.to_owned())
 }

@@ -88,7 +88,7 @@ export function managementScenarios(site, pictures) {
       await fill(page, { name: 'replaced', principal: 'second@example.com', selector: 'team=interns' });
       await checkbox(page, 'repoReader').check();
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /Check the spelling and case of user:second@example.com/);
+      assert.match(await text(page), /user:second@example.com is unknown/);
       await follow(page, button(page, 'Save the policy'));
       assert.deepEqual((await policy('replaced')).principals, ['user:second@example.com']);
     }),

@@ -47,7 +47,7 @@ export function onCallScenarios(site, pictures) {
       await link(page, 'Open the runbook').waitFor();
       await inspect(page, '1 incident');
       await follow(page, link(page, 'Open the runbook'));
-      assert.match(await text(page), /register the cluster again/);
+      assert.match(await text(page), /lists the clusters that need a repair/);
       await inspect(page, '2 runbook');
 
       await page.goBack();
