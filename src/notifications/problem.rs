@@ -2,6 +2,7 @@
 
 use muster_log::{DowntimeCause, FleetEventKind as Kind};
 use muster_replica::health::{ProblemKind, RecordedProblem};
+use muster_state::events::Outage;
 use muster_state::events::{Certificate, Details, Event, OutageStage};
 use muster_state::fleet::count_licensed_clusters;
 use muster_state::fleet::health::conditions;
@@ -258,7 +259,8 @@ impl ProblemDescription {
                 format!("cluster {cluster} {is} unknown: no heartbeat for {duration}{note}")
             }
             Some(outage) if is_silent && outage.stage == OutageStage::Unobserved => {
-                event_sentence(&problem.clone().with_duration(absence))
+                let outage = Outage { absence, ..outage.clone() };
+                event_sentence(&Event { details: outage.into(), ..problem.clone() })
             }
             _ => ProblemDescription::update_sentence(incident, problem),
         }

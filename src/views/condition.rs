@@ -108,7 +108,11 @@ impl Condition {
 
 /// Follows the age of an absence, if the cluster was down before it.
 fn earlier_start(cluster: &Cluster, now: Option<Timestamp>) -> String {
-    let start = cluster.outage_start.filter(|start| Some(*start) != cluster.liveness_since);
+    let start = cluster.outage_start.filter(|start| {
+        cluster
+            .liveness_since
+            .is_some_and(|since| (start.seconds, start.nanos) < (since.seconds, since.nanos))
+    });
     time_between(start, now).map(|age| format!(", last worked {age} ago")).unwrap_or_default()
 }
 

@@ -110,8 +110,6 @@ impl Event {
         if !outage.is_absence() || self.duration.is_zero() {
             return None;
         }
-        // Before feature level 10, the duration is that of the absence.
-        let absence = if outage.absence.is_zero() { self.duration } else { outage.absence };
-        (self.time - absence).known()
+        (self.time - outage.absence_or(self.duration)).known()
     }
 }

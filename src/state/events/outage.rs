@@ -96,6 +96,11 @@ impl Outage {
         self.stage == OutageStage::Down || self.problem.is_some()
     }
 
+    /// The time since the last heartbeat. Before feature level 10, that is the `duration` of the event.
+    pub fn absence_or(&self, duration: Duration) -> Duration {
+        if self.absence.is_zero() { duration } else { self.absence }
+    }
+
     /// Whether the cluster is MISSING or LOST without having reported a failure.
     pub fn is_absence(&self) -> bool {
         matches!(self.stage, OutageStage::Missing | OutageStage::Lost) && self.problem.is_none()

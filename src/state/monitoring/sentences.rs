@@ -32,7 +32,10 @@ pub fn event_sentence(event: &Event) -> String {
         }
         Details::Other(record) => plain_sentence(record.kind(), &cluster, subject, &duration),
         Details::Counted { kind, clusters } => counted_sentence(*kind, *clusters, &event.region),
-        Details::Outage(outage) => outage_sentence(outage, &cluster, "is", &duration),
+        Details::Outage(outage) => {
+            let absence = whole_seconds(outage.absence_or(event.duration));
+            outage_sentence(outage, &cluster, "is", &absence)
+        }
         Details::Recovered { .. } if event.duration.is_zero() => format!("{cluster} is up again"),
         Details::Recovered { .. } => format!("{cluster} is back after {duration}: it is up again"),
         Details::VersionChanged { from, .. } if from.is_empty() => {

@@ -13,15 +13,17 @@ use super::{DeliveryHandler, Receivers};
 use crate::State;
 use crate::events::{Event, is_about_cluster};
 use crate::fleet::Cluster;
-use crate::fleet::tiers::loss_severity;
-use crate::level::Feature;
-use crate::selector::{CLUSTER_ID, Selector};
+use crate::fleet::tiers::{PRODUCTION, loss_severity};
+use crate::level::{AppliedEntry, Feature};
+use crate::selector::{CLUSTER_ID, Selector, TIER};
 
 /// The filter of a receiver: its minimum severity, its regions and its selector of labels.
 #[derive(Debug)]
 pub struct Route<'a> {
     settings: &'a ReceiverSettings,
     selector: Selector,
+    /// Whether `tier=production` also selects a cluster without a tier.
+    has_default_tier: bool,
 }
 
 impl Route<'_> {
@@ -31,7 +33,12 @@ impl Route<'_> {
         if settings.paused || settings.kind() == ReceiverKind::Watchdog {
             return None;
         }
-        Some(Route { settings, selector: Selector::parse(&settings.selector).ok()? })
+        let selector = Selector::parse(&settings.selector).ok()?;
+        Some(Route { settings, selector, has_default_tier: true })
+    }
+
+    fn at(receiver: &ReceiverRecord, entry: AppliedEntry) -> Option<Route<'_>> {
+        Some(Route { has_default_tier: entry.has(Feature::DefaultTier), ..Route::of(receiver)? })
     }
 
     /// Whether the receiver gets an incident. If the incident's `cluster` is given, its current
@@ -53,14 +60,15 @@ impl Route<'_> {
         !is_about_this_receiver
             && self.is_severe_enough(incident.severity())
             && (!has_region || self.is_in_region(region))
-            && self.selector.matches(label)
+            && self.matches_labels(label)
     }
 
     /// Whether the receiver gets the incidents of a cluster with this severity.
     pub fn selects(&self, id: &str, cluster: &Cluster, severity: Severity) -> bool {
         self.is_severe_enough(severity)
             && self.is_in_region(cluster.region())
-            && cluster.matches(id, &self.selector)
+            && self
+                .matches_labels(|key| if key == CLUSTER_ID { Some(id) } else { cluster.label(key) })
     }
 
     /// Whether the receiver gets the most severe incidents of a cluster: lost and unprotected.
@@ -87,7 +95,15 @@ impl Route<'_> {
 
         self.is_severe_enough(event.severity)
             && (!has_region || self.is_in_region(&event.region))
-            && self.selector.matches(label)
+            && self.matches_labels(label)
+    }
+
+    /// A cluster without a tier also matches as what it is, so that no receiver loses its incidents.
+    fn matches_labels<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let in_production = |key: &str| if key == TIER { Some(PRODUCTION) } else { label(key) };
+        let lacks_tier = || label(CLUSTER_ID).is_some() && label(TIER).is_none();
+        self.selector.matches(&label)
+            || (self.has_default_tier && lacks_tier() && self.selector.matches(in_production))
     }
 
     fn is_severe_enough(&self, severity: Severity) -> bool {
@@ -106,7 +122,8 @@ pub fn plain_events<'a>(
     state: &'a State,
     position: u64,
 ) -> impl Iterator<Item = &'a Arc<Event>> {
-    let route = Route::of(receiver).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
+    let route =
+        Route::at(receiver, state.entry()).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
     route.into_iter().flat_map(move |route| {
         let events = state.events.after(position);
         events.filter(move |event| event.incident.is_none() && route.matches_event(event, state))
@@ -154,8 +171,10 @@ impl DeliveryHandler<'_> {
         }
 
         self.receivers.assign_slots();
-        let routes =
-            self.receivers.iter().filter_map(|it| Some((ReceiverSet::of(it), Route::of(it)?)));
+        let routes = self
+            .receivers
+            .iter()
+            .filter_map(|it| Some((ReceiverSet::of(it), Route::at(it, self.entry)?)));
         let routes: Vec<_> = routes.collect();
         let of_kind = |kind| -> ReceiverSet {
             let routes = routes.iter().filter(|(_, route)| route.settings.kind() == kind);

@@ -226,6 +226,16 @@ fn new_receivers_get_the_open_incidents_that_match() {
 }
 
 #[test]
+fn a_receiver_for_production_gets_a_cluster_without_a_tier() {
+    let mut replica = replica_with_events();
+    for tier in ["production", "staging"] {
+        let line = format!("receiver {tier} urls=http://a secret=s selector=tier:{tier}");
+        assert_eq!(replica.run_line(&line), "done");
+    }
+    assert_eq!(["production", "staging"].map(|name| queue(&replica, name)), [1, 0]);
+}
+
+#[test]
 fn deliveries_are_recorded_and_retried() {
     let mut replica = replica_with_events();
     let last = replica.state.events().last();

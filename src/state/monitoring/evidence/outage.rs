@@ -20,8 +20,8 @@ fn is_trouble(period: &Downtime) -> bool {
 }
 
 impl Evaluator<'_> {
-    /// The first failed heartbeat, or the last good one if the outage began with an absence. `None`
-    /// while the cluster is up.
+    /// The first failed heartbeat, or the time at which the first missing one was due. `None` while
+    /// the cluster is up.
     pub fn outage_start(self, cluster: &Cluster) -> Option<LogTime> {
         let mut outages = cluster.health.timeline().outages().rev();
         let periods = outages.next()?;
@@ -33,6 +33,11 @@ impl Evaluator<'_> {
             // The stored time is in the future after the clock was set back.
             return Some(kept.min(first.start()));
         }
+        if self.entry.has(Feature::LastingOutages) {
+            return Some(periods.iter().find(|period| is_trouble(period)).unwrap_or(first).start());
+        }
+
+        // Earlier levels count an absence from the last good heartbeat, unlike the report.
         if !Liveness::of(first).is_unknown() {
             return Some(first.start());
         }
