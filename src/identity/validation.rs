@@ -79,6 +79,14 @@ impl CheckedConnector {
         if faults.is_empty() { Ok(()) } else { Err(ValidationError::Unsafe(faults.join("; "))) }
     }
 
+    /// The first misspelled key that the `stored` connector with this ID does not have yet.
+    pub fn new_misspelled_key(&self, stored: &ConnectorSet) -> Option<&str> {
+        let earlier = stored.iter().find(|(id, _)| *id == self.record.id);
+        let earlier = earlier.map(|(_, it)| it.misspelled_keys()).unwrap_or_default();
+        let mut keys = self.connector.misspelled_keys().iter();
+        keys.find(|key| !earlier.contains(key)).map(String::as_str)
+    }
+
     /// Warnings for the administrator about a valid configuration. `issuer` is this server's own,
     /// or empty.
     pub fn warnings(&self, issuer: &str) -> Vec<String> {

@@ -417,7 +417,7 @@ async fn check_success(
     };
     let body = String::from_utf8_lossy(&body);
     // The type alone is no proof, because Slack and many web frameworks send a plain `ok` as HTML.
-    if claims_html && body.contains('<') {
+    if (claims_html && body.contains('<')) || body.trim_start().starts_with('<') {
         return Err(web_page());
     }
 
@@ -596,6 +596,8 @@ mod tests {
                 assert_eq!(error, "the answer is a web page: check the URL");
             }
         }
+
+        assert!(check(Slack, "text/plain", "<html>").await.is_err());
 
         let json = "application/json";
         assert_eq!(check(Slack, json, r#"{"ok": true}"#).await, Ok(()));

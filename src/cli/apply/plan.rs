@@ -167,11 +167,9 @@ impl Plan {
         planner.section(document.clients.as_ref()).await?;
         let Planner { mut plan, mut problems, .. } = planner;
 
-        if let Some(Section(entries)) = &document.policies {
-            let ids = entries.values().flat_map(|(policy, _)| policy.clusters.iter().flatten());
-            let ids = Vec::from_iter(ids.cloned().collect::<BTreeSet<_>>());
-            plan.shortfalls.extend(Box::pin(no_match::unknown_ids(server, &ids)).await);
-        } else if prunes {
+        plan.shortfalls
+            .extend(Box::pin(no_match::unknown_ids(server, &selected_ids(document))).await);
+        if document.policies.is_none() && prunes {
             plan.skipped.extend(Box::pin(policies_of_other_files(server)).await);
         }
 
@@ -212,6 +210,15 @@ impl Plan {
             Outcome::Change(change) => self.changes.push(Change { kind, name, action, ..change }),
         }
     }
+}
+
+/// The clusters that the policies and receivers of the files name.
+fn selected_ids(document: &Document) -> Vec<String> {
+    let policies = document.policies.iter().flat_map(|section| section.0.values());
+    let receivers = document.receivers.iter().flat_map(|section| section.0.values());
+    let lists = policies.map(|(it, _)| &it.clusters).chain(receivers.map(|(it, _)| &it.clusters));
+    let ids: BTreeSet<&String> = lists.flatten().flatten().collect();
+    ids.into_iter().cloned().collect()
 }
 
 /// The last file with policies may have been deleted. Or they belong to another pipeline, so they stay.

@@ -33,11 +33,6 @@ impl ConfirmOptions {
         Ok(())
     }
 
-    /// For an effect that the arguments spell out, so a script needs no flag. Only a person at a terminal is asked.
-    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
-        ask_or_warn_unless(self.yes || self.dry_run, effect)
-    }
-
     /// See [`require_consent_unless`].
     pub(crate) fn require_consent(&self, doubt: &str) -> Result<(), Failure> {
         require_consent_unless(self.yes || self.dry_run, doubt)
@@ -109,13 +104,9 @@ pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
-/// For a harmful side effect of one of pachctl's commands, which have no flag to confirm it.
+/// For an effect that the arguments spell out, so a script needs no flag. Only a person at a terminal is asked.
 pub(crate) fn ask_or_warn(effect: &str) -> Result<(), Failure> {
-    ask_or_warn_unless(false, effect)
-}
-
-pub(crate) fn ask_or_warn_unless(is_confirmed: bool, effect: &str) -> Result<(), Failure> {
-    if is_interactive() && !is_confirmed {
+    if is_interactive() {
         return require_yes(effect, "");
     }
     output::write_stderr_line(&format!("warning: {effect}"));

@@ -4,6 +4,7 @@ pub mod confirm;
 pub(crate) mod labels;
 pub(crate) mod list_edit;
 pub mod listing;
+pub(crate) mod literal;
 pub(crate) mod shown;
 pub(crate) mod times;
 pub(crate) mod user;

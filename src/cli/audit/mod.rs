@@ -19,6 +19,7 @@ use self::export_stream::ExportStream;
 use super::output::{self, Exit, Failure};
 use crate::access::review::ReviewFormat;
 use crate::arguments::listing::{Headers, table_rows};
+use crate::arguments::literal;
 use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Remote, request_failure};
@@ -43,17 +44,17 @@ pub(crate) enum Audit {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Only requests of this principal, such as `ann@example.com`, `robot:ci` or `anonymous`.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = literal::one_name)]
     principal: String,
     /// Only methods whose path contains this text (case-insensitive), such as `AddCluster` or
     /// `role`.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = literal::one_name)]
     rpc: String,
     /// Only resources whose name contains this text, such as `cluster:payroll`.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = literal::text)]
     resource: String,
     /// Only resources whose name contains the ID of this cluster.
-    #[arg(long, value_name = "ID", conflicts_with = "resource")]
+    #[arg(long, value_name = "ID", conflicts_with = "resource", value_parser = literal::one_name)]
     cluster: Option<String>,
     /// Match `--principal` as a substring, and ignore case in `--resource`.
     #[arg(long)]
@@ -136,6 +137,9 @@ impl List {
         };
 
         let period = past_period(self.since, self.until, &invocation.environment);
+        if period.start.zip(period.end).is_some_and(|(start, end)| start.seconds > end.seconds) {
+            return Err(Failure::new("--since is later than --until").exit(Exit::Usage));
+        }
         let mut request = self.request(period);
         let mut records = Vec::new();
         let mut last;

@@ -9,6 +9,7 @@ use muster_views::cluster::Cluster;
 use muster_views::fleet::STATES;
 
 use crate::arguments::labels::{self, LabelFlag};
+use crate::arguments::literal;
 
 // Not doc comments: clap would print them as descriptions of the commands.
 
@@ -55,7 +56,7 @@ pub(crate) struct Filter {
 #[derive(Debug, Default, Args)]
 pub(crate) struct Selection {
     /// Only clusters whose ID starts with this text.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = literal::text)]
     pub(crate) prefix: String,
     /// Only clusters that never sent a heartbeat. For all whose heartbeats are missing, use `--state unknown`.
     #[arg(long)]

@@ -19,7 +19,7 @@ use muster_text::TextError;
 use serde::Serialize;
 
 use super::delete_cluster::DeleteCluster;
-use crate::arguments::confirm::ask_or_warn;
+use crate::arguments::confirm::require_consent_unless;
 use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::config::ContextKind;
@@ -37,6 +37,9 @@ pub(crate) enum License {
         /// Only store the license, without registering the server itself as a cluster.
         #[arg(long)]
         no_register: bool,
+        /// Accept a license that ends earlier or allows fewer clusters than the active one.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Register a cluster and print its shared secret.
     AddCluster(AddCluster),
@@ -88,10 +91,10 @@ pub(crate) struct UpdateCluster {
 pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         License::Authority(command) => command.run(),
-        License::Activate { no_register } => {
+        License::Activate { no_register, yes } => {
             let code = read_activation_code()?;
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
-            confirm_losses(&server, &code).await?;
+            confirm_losses(&server, &code, yes).await?;
             if no_register {
                 store_license(&server, code).await?;
             } else {
@@ -190,14 +193,14 @@ async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
     shown.print_secret(&format_state(&license), &json)
 }
 
-async fn confirm_losses(server: &Server, code: &str) -> Result<(), Failure> {
+async fn confirm_losses(server: &Server, code: &str, yes: bool) -> Result<(), Failure> {
     if !server.is_muster() {
         return Ok(());
     }
     let active =
         server.call(server.license().get_activation_code(GetActivationCodeRequest {})).await;
     let losses = replacement::losses(&active.unwrap_or_default().activation_code, code);
-    losses.iter().try_for_each(|loss| ask_or_warn(loss))
+    losses.iter().try_for_each(|loss| require_consent_unless(yes, loss))
 }
 
 async fn store_license(server: &Server, code: String) -> Result<(), Failure> {

@@ -8,9 +8,6 @@ use muster_text::file_name;
 
 use crate::output::{self, Failure};
 
-/// Other services with the same API may have other keys.
-const ROUTING_KEY_BYTES: usize = 32;
-
 #[derive(Debug, Args)]
 pub(super) struct CredentialFlags {
     /// User name for basic authentication, or for the mail server.
@@ -48,11 +45,6 @@ pub(crate) fn trimmed(texts: ReceiverCredentials) -> ReceiverCredentials {
     let lines = texts.headers.iter().flat_map(|text| text.lines()).map(str::trim);
     let headers = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
     let routing_key = texts.routing_key.trim().to_owned();
-    if ![0, ROUTING_KEY_BYTES].contains(&routing_key.len()) {
-        output::write_stderr_line(&format!(
-            "warning: a routing key of PagerDuty has {ROUTING_KEY_BYTES} characters: check the file"
-        ));
-    }
     ReceiverCredentials {
         username: texts.username,
         // Spaces may be part of a password.

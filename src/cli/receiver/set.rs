@@ -110,7 +110,7 @@ impl Update {
         let request = SetReceiverRequest { replace: true, if_version: version.clone(), ..request };
         output::write_stderr(&Comparison::with(stored, &server, &request).await?.text);
         for warning in request.receiver.iter().flat_map(|new| replaced_lists(&edited, new)) {
-            self.options.ask_or_warn(&warning)?;
+            self.options.require_consent(&warning)?;
         }
         send(&server, request, None, &self.options).await
     }
@@ -167,14 +167,14 @@ async fn replace(
         let comparison = Comparison::with(stored, server, &request).await.unwrap_or_default();
         output::write_stderr(&comparison.text);
         if !comparison.dropped.is_empty() {
-            options.ask_or_warn(&format!(
+            options.require_consent(&format!(
                 "this replaces all settings of the receiver, which loses: {}. To keep these, run muster \
                  receiver update {name} without the kind",
                 comparison.dropped
             ))?;
         }
     } else if let Some(similar) = no_match::closest(name, names(&all)) {
-        options.ask_or_warn(&format!(
+        options.require_consent(&format!(
             "there is no receiver {name:?}, so this creates one beside {similar:?}"
         ))?;
     } else if !all.receivers.is_empty() {

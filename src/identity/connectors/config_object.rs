@@ -9,6 +9,7 @@ use muster_base::net::client_tls::TrustedRoots;
 use serde_json::{Map, Value, json};
 
 use super::error::{ConnectorConfigError, invalid_setting};
+use super::ignored_restrictions::distance;
 
 /// A JSON object. Keys are removed when they are read, so that the unknown ones remain.
 #[derive(Clone)]
@@ -26,6 +27,8 @@ pub(super) struct ConfigObject<'a> {
 struct Remarks {
     warnings: Vec<String>,
     unknown_keys: Vec<UnknownKey>,
+    /// The keys that the connector has asked for, with their paths.
+    known_keys: Vec<(String, String)>,
 }
 
 #[derive(Clone)]
@@ -95,8 +98,25 @@ impl<'a> ConfigObject<'a> {
         self.remarks.borrow().unknown_keys.clone()
     }
 
+    /// A sentence for each unknown key that resembles a known one of the same object.
+    pub(super) fn misspelled_keys(&self) -> Vec<String> {
+        let remarks = self.remarks.borrow();
+        let describe = |unknown: &UnknownKey| {
+            let siblings = remarks.known_keys.iter().filter(|(path, _)| *path == unknown.path);
+            let similar =
+                siblings.filter_map(|(_, key)| Some((distance(&unknown.name, key)?, key)));
+            let (_, meant) = similar.min()?;
+            Some(format!(
+                "\"{}{}\" is unknown: write {meant}, or remove it",
+                unknown.path, unknown.name
+            ))
+        };
+        remarks.unknown_keys.iter().filter_map(describe).collect()
+    }
+
     /// Removes the value of `key`. An exact match takes precedence over one in another case.
     fn take(&mut self, key: &str) -> Option<&'a Value> {
+        self.remarks.borrow_mut().known_keys.push((self.path.clone(), key.to_owned()));
         let same = |spelled: &&str| spelled.eq_ignore_ascii_case(key);
         let at = self.remaining.iter().position(|(spelled, _)| *spelled == key);
         let at = at.or_else(|| self.remaining.iter().position(|(spelled, _)| same(spelled)))?;

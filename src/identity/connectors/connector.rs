@@ -39,6 +39,7 @@ struct Inner {
     directory: DirectorySettings,
     warnings: Vec<String>,
     faults: Vec<String>,
+    misspelled_keys: Vec<String>,
     /// Whether it has real users, whose addresses and groups another connector could also assert.
     shares_namespace: bool,
 }
@@ -109,6 +110,7 @@ impl Connector {
             restrictions,
             directory,
             warnings: config.warnings(),
+            misspelled_keys: config.misspelled_keys(),
             faults,
             shares_namespace: !matches!(
                 kind,
@@ -130,6 +132,11 @@ impl Connector {
     /// Its own faults. [`super::ConnectorSet`] adds those that it has beside other connectors.
     pub fn faults(&self) -> &[String] {
         &self.0.faults
+    }
+
+    /// Unlike a fault, such a key admits nobody else, so a stored connector keeps working.
+    pub fn misspelled_keys(&self) -> &[String] {
+        &self.0.misspelled_keys
     }
 
     pub(super) fn shares_namespace(&self) -> bool {

@@ -208,7 +208,7 @@ fn is_claim(name: &str) -> bool {
 }
 
 /// The number of typing errors, apart from case and separators; none if the names are unrelated.
-fn distance(written: &str, correct: &str) -> Option<usize> {
+pub(super) fn distance(written: &str, correct: &str) -> Option<usize> {
     let letters = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
     let tolerated = match correct.len() {
         0..=2 => 0,

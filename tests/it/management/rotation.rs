@@ -108,7 +108,9 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
 
     assert!(admin.listed("--license-pending").is_empty());
     let code = Authority::trusted().issue("2098-01-01T00:00:00Z");
-    let ran = admin.cli.run_with(&["license", "activate", "--no-register"], &format!("{code}\n"));
+    let refused = admin.cli.run_with(&["license", "activate", "--no-register"], &code);
+    assert!(refused.code == 2 && refused.err.contains("is shorter"), "{refused:?}");
+    let ran = admin.cli.run_with(&["license", "activate", "--no-register", "--yes"], &code);
     assert!(
         ran.code == 0 && ran.err.contains("1 unmanaged cluster(s) get this license"),
         "{ran:?}"

@@ -207,7 +207,11 @@ impl IdentityService {
         checked: &CheckedConnector,
     ) -> Result<(), Status> {
         let stored = self.server.connector_set(state);
-        checked.require_no_faults(&stored).map_err(|error| setup_error(&error))
+        checked.require_no_faults(&stored).map_err(|error| setup_error(&error))?;
+        match checked.new_misspelled_key(&stored) {
+            Some(mistake) => Err(Status::invalid_argument(mistake)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {

@@ -203,6 +203,7 @@ pub(super) fn command(
     let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
     versions::check("receiver", current, &if_version).map_err(CallError::Rejected)?;
     let given = settings::given_credentials(credentials.unwrap_or_default())?;
+    settings::check_routing_key(&settings.urls, &given.routing_key)?;
 
     settings::check_new_addresses(&settings, state)?;
     settings.urls = settings::stored_urls(&settings, state, key)?;

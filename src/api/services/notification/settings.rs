@@ -31,6 +31,7 @@ const KINDS: [(NotificationReceiverKind, ReceiverKind); 7] = [
 ];
 
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const ROUTING_KEY_BYTES: usize = 32;
 const REMINDER_INTERVAL: Duration = Duration::from_hours(1);
 const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_mins(1);
 const INTERVALS: std::ops::RangeInclusive<Duration> =
@@ -180,6 +181,21 @@ pub(super) fn check_new_addresses(given: &ReceiverSettings, state: &State) -> Re
         return Err(Status::invalid_argument(format!(
             "invalid to: {FORMAT}; check recipient {}",
             index + 1
+        )));
+    }
+    Ok(())
+}
+
+/// Only for PagerDuty's own hosts, because other services with its API have other keys.
+pub(super) fn check_routing_key(urls: &[String], key: &str) -> Result<(), Status> {
+    let is_pagerduty = |url: &String| {
+        Url::parse(url)
+            .is_ok_and(|url| url.domain().is_some_and(|it| it.ends_with(".pagerduty.com")))
+    };
+    if urls.iter().any(is_pagerduty) && ![0, ROUTING_KEY_BYTES].contains(&key.len()) {
+        return Err(Status::invalid_argument(format!(
+            "a routing key of PagerDuty has {ROUTING_KEY_BYTES} characters, and this one has {}",
+            key.len()
         )));
     }
     Ok(())

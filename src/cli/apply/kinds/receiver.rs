@@ -70,7 +70,7 @@ pub(in crate::apply) struct Receiver {
     regions: Vec<String>,
     /// Only incidents of the clusters with these IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    clusters: Option<Vec<String>>,
+    pub(in crate::apply) clusters: Option<Vec<String>>,
     /// Only incidents with these labels, in Kubernetes syntax.
     #[serde(default, skip_serializing_if = "is_default")]
     selector: String,
