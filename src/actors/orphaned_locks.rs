@@ -1,4 +1,7 @@
 //! Takes over the locks that agents enforce and a restore has lost, so that those users cannot sign in.
+//!
+//! That happens only until the restore is confirmed. At any other time, a cluster that has moved here
+//! from another Muster, or whoever controls one agent, could lock users in the whole fleet.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +21,9 @@ pub(crate) async fn adopt(
     done: BTreeSet<String>,
 ) -> BTreeSet<String> {
     let orphaned: BTreeSet<String> = server.reader.with_local(|state| {
+        if !state.quarantine().is_active() {
+            return BTreeSet::new();
+        }
         state.management().orphaned_locks().into_iter().map(str::to_owned).collect()
     });
     let new: Vec<String> = orphaned.difference(&done).take(LOCKS_PER_ROUND_MAX).cloned().collect();

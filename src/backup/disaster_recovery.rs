@@ -30,6 +30,8 @@ const TERM_MARGIN: u64 = 1 << 10;
 pub struct RestorableSnapshot {
     pub meta: SnapshotMeta,
     pub state: State,
+    /// Whether a store has decrypted it, so that its writer had a backup key.
+    pub was_encrypted: bool,
 }
 
 impl RestorableSnapshot {
@@ -123,7 +125,7 @@ fn check_invariants(read: LoadedSnapshot<Machine>) -> Result<RestorableSnapshot,
     let state = read.machine.view();
     match invariants::first_broken(&state) {
         Some(broken) => Err(RecoveryError::Inconsistent(broken)),
-        None => Ok(RestorableSnapshot { meta: read.meta, state }),
+        None => Ok(RestorableSnapshot { meta: read.meta, state, was_encrypted: false }),
     }
 }
 
@@ -175,7 +177,7 @@ impl RestorableSnapshot {
         let state = state.map_err(|_| {
             RecoveryError::Inconsistent("the clock of the restored state cannot be reset")
         })?;
-        Ok(RestorableSnapshot { meta: self.meta, state })
+        Ok(RestorableSnapshot { state, ..self })
     }
 }
 
@@ -186,7 +188,7 @@ pub fn restore(
     folder: &Path,
     name: &str,
 ) -> Result<Identity, RecoveryError> {
-    let RestorableSnapshot { meta, mut state } = verified;
+    let RestorableSnapshot { meta, mut state, .. } = verified;
     let cause = RestoreCause::Snapshot;
     let log_end = LogEnd { index: meta.index, term: meta.term };
     let drop_tokens = false;
@@ -202,7 +204,7 @@ pub fn restore_in(
     name: &str,
     changes: RestoreChanges,
 ) -> Result<Identity, OfflineError> {
-    let RestorableSnapshot { meta, mut state } = verified;
+    let RestorableSnapshot { meta, mut state, .. } = verified;
     let cause = RestoreCause::Snapshot;
     let log_end = LogEnd { index: meta.index, term: meta.term };
     let new_group =

@@ -206,8 +206,10 @@ impl BackupStore {
         let keys = self.keys.clone();
         let bytes = saturating_cast::<u64>(file.len());
         blocking(move || {
+            let was_encrypted = BackupKeys::id_in(&file).is_some();
             let content = keys.decrypt(file)?.into();
-            Ok((disaster_recovery::verify_bytes(&name.to_string(), &content)?, bytes))
+            let snapshot = disaster_recovery::verify_bytes(&name.to_string(), &content)?;
+            Ok((RestorableSnapshot { was_encrypted, ..snapshot }, bytes))
         })
         .await
     }

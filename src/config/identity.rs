@@ -48,7 +48,7 @@ const CONNECTOR_TEXT_KEYS: &[&str] = &[
     "serviceAccountFilePath", "teamNameField", "teams", "tenant",
     // keystone, authproxy
     "domain", "emailHeader", "groupHeaderSeparator", "keystonePassword", "keystoneUsername",
-    "staticGroups",
+    "proxySecret", "staticGroups",
     // ldap
     "baseDN", "bindDN", "bindPW", "clientCert", "clientKey", "emailAttr", "emailSuffix", "filter",
     "groupAttr", "host", "idAttr", "nameAttr", "preferredUsernameAttr", "recursionGroupAttr",

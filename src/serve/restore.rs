@@ -54,6 +54,11 @@ pub(crate) enum RestoreError {
          {SETTING} to this name to restore it anyway"
     )]
     Empty(BackupName),
+    #[error(
+        "the latest backup, {0}, is not encrypted, so anybody who can write there may have forged it: \
+         if it is from before you set the backup key, set {SETTING} to this name"
+    )]
+    Unencrypted(BackupName),
     #[error("cannot restore {name}: {error}{}", older_backup_remedy(error))]
     Load { name: String, error: BackupError },
     #[error("cannot restore {name}: {reason}")]
@@ -189,7 +194,7 @@ pub(super) async fn load(
     on_selected(name);
     let snapshot = read(name).await?;
     if wanted.is_none() {
-        check_latest(name, &snapshot)?;
+        check_latest(config, name, &snapshot)?;
     }
 
     if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
@@ -267,11 +272,18 @@ fn select(
 }
 
 /// Checks what only an operator who names the backup may accept.
-fn check_latest(name: BackupName, snapshot: &RestorableSnapshot) -> Result<(), RestoreError> {
+fn check_latest(
+    config: &Config,
+    name: BackupName,
+    snapshot: &RestorableSnapshot,
+) -> Result<(), RestoreError> {
     let group = snapshot.meta.group;
     if !name.belongs_to(group) {
         let reason = format!("the backup was renamed, and belongs to group {group}");
         return Err(RestoreError::Unsuitable { name: name.to_string(), reason });
+    }
+    if !snapshot.was_encrypted && config.backup_keys.id().is_some() {
+        return Err(RestoreError::Unencrypted(name));
     }
     if snapshot.is_empty() {
         return Err(RestoreError::Empty(name));

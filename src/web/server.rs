@@ -23,11 +23,6 @@ pub(super) fn client_addresses(request: &HttpRequest) -> (Option<IpAddr>, Vec<&s
     (request.peer_addr().map(|peer| peer.ip()), forwarded_for(lines))
 }
 
-pub(super) fn is_from_trusted_proxy(server: &ServerContext, request: &HttpRequest) -> bool {
-    let peer = request.peer_addr().map(|peer| peer.ip().to_canonical());
-    peer.is_some_and(|peer| server.limits.address_rules().is_proxy(peer))
-}
-
 /// Whether the client uses TLS, with this server or with a proxy. The proxy need not be trusted: a
 /// client that lies changes only its own cookies.
 pub(super) fn is_https(request: &HttpRequest) -> bool {

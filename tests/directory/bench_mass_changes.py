@@ -110,6 +110,7 @@ def sign_in(connection: http.client.HTTPConnection, issuer: str, number: int) ->
     while not url.startswith(REDIRECT):
         parts = urlsplit(url)
         headers = {"Cookie": "; ".join(cookies), "X-Remote-User": address(number), "X-Remote-Group": GROUP}
+        headers["X-Proxy-Secret"] = TOKEN
         connection.request("GET", f"{parts.path}?{parts.query}", headers=headers)
         response = connection.getresponse()
         page = response.read()
@@ -130,7 +131,8 @@ def hire(site: Site, numbers: range) -> list[str]:
 
 
 def set_up(site: Site, users: int) -> list[str]:
-    site.set_up("authproxy", {"scimToken": TOKEN, "maxRemovalPercent": BRAKE_PERCENT})
+    proxy = {"emailHeader": "X-Remote-User", "groupHeader": "X-Remote-Group", "proxySecret": TOKEN}
+    site.set_up("authproxy", {**proxy, "scimToken": TOKEN, "maxRemovalPercent": BRAKE_PERCENT})
     client = {"id": "app", "name": "App", "secret": "s", "redirectUris": [REDIRECT]}
     request(f"{site.url}/api/identity_v2.API/CreateOIDCClient", {"client": client})
     enroll_clusters(site)

@@ -1,7 +1,7 @@
 //! Without auth, every caller is an administrator. So until auth is active, other hosts can only activate
 //! the server, unless it runs with `--insecure`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use muster_actors::context::ServerContext;
 use muster_base::net::error_reason::ErrorReason;
@@ -48,7 +48,7 @@ pub(crate) async fn require_auth(
     client: Option<IpAddr>,
     is_forwarded: bool,
 ) -> Result<(), Status> {
-    let is_local = client.is_none_or(|address| address.is_loopback()) && !is_forwarded;
+    let is_local = client.is_none_or(is_own_host) && !is_forwarded;
     if is_local || server.config.insecure || server.reader.with_local(|it| it.auth().is_on()) {
         return Ok(());
     }
@@ -62,4 +62,22 @@ pub(crate) async fn require_auth(
         "other hosts can only activate this server until it has auth: run muster license activate, \
          and muster auth activate --enterprise",
     )))
+}
+
+/// Other loopback addresses do not count, because Istio's sidecar passes on all clients from 127.0.0.6.
+fn is_own_host(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clients_of_a_sidecar_are_on_other_hosts() {
+        let addresses = ["127.0.0.1", "::1", "::ffff:127.0.0.1", "127.0.0.6", "192.0.2.1"];
+        let found = addresses.map(|address| is_own_host(address.parse().unwrap()));
+        assert_eq!(found, [true, true, true, false, false]);
+    }
 }

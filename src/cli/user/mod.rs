@@ -22,6 +22,7 @@ use self::locks::{LockCommand, LockJson, lock_json};
 use self::sessions::Session;
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
+use crate::arguments::literal;
 use crate::arguments::user::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
@@ -51,9 +52,10 @@ pub(crate) enum User {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Only accounts with this part of an address or name.
+    #[arg(value_parser = literal::text)]
     text: Option<String>,
     /// Only the accounts of this connector.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = literal::one_name)]
     connector: Option<String>,
     #[command(flatten)]
     remote: ListOptions,
@@ -74,6 +76,9 @@ pub(crate) struct Release {
     /// Release this account instead of the address, if the directory has reused its ID.
     #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     account: Option<String>,
+    /// Release an address that still has roles. The new user gets them.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     remote: Remote,
 }
@@ -173,6 +178,7 @@ impl Release {
         let request = ReleaseFromLockRequest {
             user: self.user.clone(),
             account: self.account.unwrap_or_default(),
+            force: self.force,
         };
         let done = server.call(server.management().release_from_lock(request)).await;
         let lock = done

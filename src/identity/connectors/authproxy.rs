@@ -1,6 +1,10 @@
 //! Connector for a reverse proxy that authenticates users and names them in request headers.
+//!
+//! The proxy proves itself with a secret. Its address would not do, because a load balancer in front
+//! of the replicas also passes on the headers of browsers.
 
 use async_trait::async_trait;
+use muster_state::secret;
 use reqwest::header::HeaderName;
 
 use super::config_object::ConfigObject;
@@ -11,8 +15,12 @@ use super::{
     CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
 };
 
+const SECRET_HEADER: &str = "X-Proxy-Secret";
+const SECRET_BYTES_MIN: usize = 16;
+
 /// A header without a name is not read, because the proxy might pass it on from the browser.
 struct AuthProxy {
+    secret: String,
     user_header: String,
     user_id_header: String,
     user_name_header: String,
@@ -40,6 +48,7 @@ pub(super) fn create(
         user_name_header: header("userNameHeader", "")?,
         email_header: header("emailHeader", "")?,
         group_header: header("groupHeader", "")?,
+        secret: config.string("proxySecret")?,
         group_separator: config.string_or("groupHeaderSeparator", ",")?,
         static_groups: config.strings("staticGroups")?,
     })))
@@ -56,13 +65,15 @@ impl RedirectConnector for AuthProxy {
         &self,
         response: ConnectorCallback,
     ) -> Result<ConnectorIdentity, ConnectorError> {
-        let headers = response.proxy_headers.ok_or_else(|| {
-            let reason = "the callback did not come from a trusted proxy: send it through the \
-                          proxy, and give its address to every replica with --trusted-proxy";
-            ConnectorError::InvalidConfig(reason.to_owned())
-        })?;
+        let header = |name: &str| single_header(&response.headers, name);
+        let given = header(SECRET_HEADER)?.map(secret::token_digest);
+        if !given.is_some_and(|it| secret::is_same(&it, &secret::token_digest(&self.secret))) {
+            return Err(ConnectorError::InvalidConfig(format!(
+                "the callback did not come from the proxy: make it send proxySecret in the header \
+                 {SECRET_HEADER}"
+            )));
+        }
 
-        let header = |name: &str| single_header(&headers, name);
         let user = header(&self.user_header)?.ok_or_else(|| {
             let name = &self.user_header;
             ConnectorError::InvalidConfig(format!("the proxy sent no header {name} (userHeader)"))
@@ -98,10 +109,19 @@ impl IdentitySource for AuthProxy {
     }
 
     fn fault(&self) -> Option<&'static str> {
-        self.email_header.is_empty().then_some(
-            "it does not say which header has the address: set emailHeader to one that the proxy \
-             always replaces, and likewise groupHeader and userIDHeader if the proxy sends them",
-        )
+        if self.email_header.is_empty() {
+            return Some(
+                "it does not say which header has the address: set emailHeader to one that the proxy \
+                 always replaces, and likewise groupHeader and userIDHeader if the proxy sends them",
+            );
+        }
+        if self.secret.len() < SECRET_BYTES_MIN {
+            return Some(
+                "a browser could send the proxy's headers: set proxySecret to at least 16 random \
+                 characters, and make the proxy send them in the header X-Proxy-Secret",
+            );
+        }
+        None
     }
 
     async fn check(&self, request: CheckRequest<'_>) -> CheckReport {

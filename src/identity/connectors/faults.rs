@@ -160,6 +160,16 @@ mod tests {
     }
 
     #[test]
+    fn only_an_unknown_key_that_resembles_a_known_one_is_misspelled() {
+        let config = json!({"getUserInfos": true, "claimMapping": {"emial": "e"}, "theme": "dark"});
+        let expected = [
+            "\"claimMapping.emial\" is unknown: write email, or remove it",
+            "\"getUserInfos\" is unknown: write getUserInfo, or remove it",
+        ];
+        assert_eq!(open("oidc", &config).misspelled_keys(), expected);
+    }
+
+    #[test]
     fn a_connector_that_admits_more_than_it_names_has_a_fault() {
         let domains = json!(["corp.example"]);
         let github_job = |claims: Value, allows_forks: bool| {
@@ -198,7 +208,10 @@ mod tests {
             ("microsoft", json!({"tenant": "organizations", "allowedEmailDomains": domains}), ""),
             ("microsoft", json!({"tenant": "corp.example"}), ""),
             ("authproxy", json!({}), "set emailHeader"),
-            ("authproxy", json!({"emailHeader": "X-Email"}), ""),
+            ("authproxy", json!({"emailHeader": "X-Email"}), "set proxySecret"),
+            ("authproxy", json!({"emailHeader": "X-Email", "proxySecret": "0123456789abcdef"}), ""),
+            ("github", json!({"hostName": "git.example"}), "verifies no addresses"),
+            ("github", json!({"hostName": "git.example", "insecureSkipEmailVerified": true}), ""),
             ("job", github_job(branch.clone(), false), "fork"),
             ("job", github_job(branch, true), ""),
             ("job", github_job(json!({"repository_id": 1, "event_name": "push"}), false), ""),

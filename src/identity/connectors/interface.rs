@@ -239,9 +239,9 @@ pub struct ConnectorCallback {
     pub callback: String,
     /// The decoded query of the callback.
     pub query: Vec<(String, String)>,
-    /// The headers, with names in lower case, if a trusted proxy sent the request to
-    /// `/callback/CONNECTOR`. None otherwise, because any browser can set them.
-    pub proxy_headers: Option<Vec<(String, String)>>,
+    /// The headers of a request to `/callback/CONNECTOR`, with names in lower case. Empty for any other
+    /// path, which an authenticating proxy does not guard.
+    pub headers: Vec<(String, String)>,
     pub nonce: String,
     pub verifier: String,
     pub requirements: LoginRequirements,

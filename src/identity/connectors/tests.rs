@@ -87,7 +87,7 @@ async fn mock_callback_connector_redirects_to_the_callback() {
     let response = ConnectorCallback {
         callback,
         query: Vec::new(),
-        proxy_headers: None,
+        headers: Vec::new(),
         nonce,
         verifier,
         requirements,
@@ -101,7 +101,7 @@ async fn restrictions_apply_to_logins_and_refreshes() {
     let response = || ConnectorCallback {
         callback: String::new(),
         query: Vec::new(),
-        proxy_headers: None,
+        headers: Vec::new(),
         nonce: String::new(),
         verifier: String::new(),
         requirements: LoginRequirements::default(),

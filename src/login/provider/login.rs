@@ -265,14 +265,14 @@ impl Provider {
         Ok(Some(NextStep::SignedIn(signed_in)))
     }
 
-    /// Continues a login when the browser returns from the identity provider. `proxy_headers` are
+    /// Continues a login when the browser returns from the identity provider. `headers` are
     /// as in [`ConnectorCallback`].
     pub async fn handle_callback(
         &self,
         view: &ProviderView,
         login: &PendingLogin,
         parameters: Parameters,
-        proxy_headers: Option<Vec<(String, String)>>,
+        headers: Vec<(String, String)>,
         browser: &BrowserContext,
     ) -> Result<CallbackOutcome, LoginError> {
         let login = &login.transaction;
@@ -284,7 +284,7 @@ impl Provider {
                 connector_login_request(view, login);
             let query = parameters.into_pairs();
             let response =
-                ConnectorCallback { callback, query, proxy_headers, nonce, verifier, requirements };
+                ConnectorCallback { callback, query, headers, nonce, verifier, requirements };
             connector.identify(response).await
         } else if parameters.get("error") == "access_denied" {
             Err(ConnectorError::Denied("the identity provider refused the user"))

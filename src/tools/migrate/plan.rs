@@ -389,10 +389,7 @@ impl Planner {
         }
         for step in &self.plan.steps {
             let Step::Connector(connector) = step else { continue };
-            let mut notes = self.builder.connector_warnings(connector);
-            if ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Authproxy) {
-                notes.push("start the replicas with its proxy as --trusted-proxy".to_owned());
-            }
+            let notes = self.builder.connector_warnings(connector);
             let name = step.describe();
             self.plan.notes.extend(notes.iter().map(|note| format!("{name}: {note}")));
         }

@@ -388,12 +388,11 @@ impl ProviderRequest {
         };
 
         let connector = &login.transaction.connector;
-        let proxy_headers =
-            if self.connector() == *connector { self.proxy_headers() } else { None };
+        let headers = if self.connector() == *connector { self.headers() } else { Vec::new() };
         let query = self.query();
         let provider = self.provider();
         let browser = self.browser();
-        match provider.handle_callback(&self.view, &login, query, proxy_headers, &browser).await {
+        match provider.handle_callback(&self.view, &login, query, headers, &browser).await {
             Ok(CallbackOutcome::SignedIn(signed_in)) => self.redirect_signed_in(&login, &signed_in),
             Ok(CallbackOutcome::Retry(started)) => {
                 tracing::info!(

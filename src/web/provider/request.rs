@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use super::cookies::Cookie;
 use super::{pages, scim};
 use crate::page::Message;
-use crate::server::{Encrypted, FORM_TIMEOUT, client_addresses, is_from_trusted_proxy};
+use crate::server::{Encrypted, FORM_TIMEOUT, client_addresses};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 /// A SAML response or an ID token with a thousand groups.
@@ -279,12 +279,12 @@ impl ProviderRequest {
         client.map(display_network).unwrap_or_default()
     }
 
-    /// All headers, if a trusted proxy has sent the request.
-    pub(super) fn proxy_headers(&self) -> Option<Vec<(String, String)>> {
+    /// The headers whose values are text.
+    pub(super) fn headers(&self) -> Vec<(String, String)> {
         let headers = self.http.headers().iter().filter_map(|(name, value)| {
             Some((name.to_string(), String::from_utf8(value.as_bytes().to_vec()).ok()?))
         });
-        is_from_trusted_proxy(self.server.context, &self.http).then(|| headers.collect())
+        headers.collect()
     }
 
     /// The token for a form about `subject`, and the `Set-Cookie` header without which it is

@@ -6,7 +6,7 @@ use super::scheduled::{
     FAILURES, WRITTEN, damage, list, logged, register_cluster, restore_and_send_heartbeat, setup,
 };
 use crate::support::cli::Cli;
-use crate::support::replicas::Replicas;
+use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 
 /// Writes the key files `old` and `new`, and returns their paths.
@@ -88,4 +88,23 @@ fn a_backup_with_another_key_is_neither_renamed_nor_deleted() {
     damage(&folder.join(&second));
     next_backup(&mut replicas, &new);
     assert!(folder.join(format!("{second}.damaged")).exists());
+}
+
+#[tokio::test]
+async fn a_server_with_a_key_restores_an_unencrypted_backup_only_by_its_name() {
+    let cli = Cli::new();
+    let ([key, _], folder) = (keys(&cli), cli.home().join("backups"));
+    let to = folder.to_str().unwrap();
+    let mut replicas = Replicas::start_with(1, setup("@every 1s", to, &["--backup-keep=0"]));
+    let secret = register_cluster(&replicas).await;
+    next_backup(&mut replicas, "");
+    replicas.kill(0);
+
+    let flags = ["--restore=latest", "--restore-from", to, "--backup-key-file", &key];
+    let mut refused = Replicas::prepare(1, Setup::with_flags(&flags));
+    refused.launch(0);
+    wait::until("the refusal", || refused.log_text(0).find("is not encrypted"));
+
+    let with_key = Cli::with_environment(vec![("MUSTER_BACKUP_KEY_FILE".to_owned(), key)]);
+    restore_and_send_heartbeat(&with_key, to, list(&cli, to).last().unwrap(), &secret).await;
 }

@@ -83,7 +83,7 @@ async fn sign_in(
 
 fn callback_request(query: Vec<(String, String)>) -> ConnectorCallback {
     let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } = login_request();
-    ConnectorCallback { callback, query, proxy_headers: None, nonce, verifier, requirements }
+    ConnectorCallback { callback, query, headers: Vec::new(), nonce, verifier, requirements }
 }
 
 fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {

@@ -104,7 +104,7 @@ fn change_connector(postgres: &Postgres, id: &str, settings: &Value) {
 fn move_connectors_to_loopback(postgres: &Postgres) {
     let unused = format!("127.0.0.1:{}", ports::free());
     let hub = json!({
-        "hostName": unused, "orgs": [{"name": "example"}], "allowedEmailDomains": ["hub.example"],
+        "hostName": unused, "insecureSkipEmailVerified": true, "orgs": [{"name": "example"}], "allowedEmailDomains": ["hub.example"],
         "groupPrefix": "hub:",
     });
     change_connector(postgres, "hub", &hub);
@@ -258,10 +258,10 @@ fn connectors_of_all_types(url: &str) -> Value {
     let host = url.trim_start_matches("http://");
     json!({
         "atlassian-crowd": {"baseURL": url},
-        "authproxy": {"userHeader": "X-User"},
+        "authproxy": {"userHeader": "X-User", "proxySecret": "0123456789abcdef"},
         "bitbucket-cloud": {},
         "gitea": {"baseURL": url},
-        "github": {"hostName": host, "rootCA": "/dexcreds/ca.pem"},
+        "github": {"hostName": host, "insecureSkipEmailVerified": true, "rootCA": "/dexcreds/ca.pem"},
         "gitlab": {"baseURL": url},
         "google": {"serviceAccountFilePath": "google.json", "adminEmail": "admin@example.com"},
         "keystone": {"keystoneHost": url, "domain": "default", "keystonePassword": "secret-of-it"},
@@ -336,7 +336,6 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
     assert!(migrated.starts_with("connector 15 ") && migrated.lines().count() == 1, "{migrated}");
     let notes = lines(&files, "note: connector");
     assert!(notes.contains("connector oidc: redirectURI is wrong"), "{notes}");
-    assert!(notes.contains("authproxy: start the replicas with its proxy as --trusted"), "{notes}");
 
     // A replica would check the other connectors, some of them at their public hosts.
     postgres.execute("dex", "DELETE FROM connector WHERE id NOT IN ('authproxy', 'saml')");

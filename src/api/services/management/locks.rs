@@ -19,7 +19,7 @@ use muster_views::shell::quote;
 use tonic::Status;
 
 use super::enrollment::token_message;
-use super::{ManagementService, View, review};
+use super::{ManagementService, View, remaining_access, review};
 use crate::repetition;
 
 const PAGE_MAX: usize = 500;
@@ -100,7 +100,12 @@ pub(super) async fn release(
     request: ReleaseFromLockRequest,
 ) -> Result<ReleaseFromLockResponse, Status> {
     let user = with_prefix(&request.user);
-    let before = state.people().applying_lock(&user).cloned().unwrap_or_default();
+    let lock = state.people().applying_lock(&user).cloned();
+    if lock.is_some() && request.account.is_empty() && !request.force {
+        let address = user.clone();
+        service.search(&call, state, move |view| require_no_roles(view, address)).await?;
+    }
+    let before = lock.unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;
 
     let after = service.server.reader.local();
@@ -108,6 +113,17 @@ pub(super) async fn release(
     let by_account = before.accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
     let lock = locks.of_address(&before.user).chain(by_account).next().map(lock_message);
     Ok(ReleaseFromLockResponse { lock })
+}
+
+/// Pachyderm binds roles to the address, so its next owner would get them.
+fn require_no_roles(view: &View<'_>, user: String) -> Result<(), Status> {
+    let roles = remaining_access::roles_of(view, vec![user])?.items;
+    let Some(first) = roles.first() else { return Ok(()) };
+    Err(Status::failed_precondition(format!(
+        "the next owner of the address would get its roles, such as {}: remove them as muster user \
+         describe-lock shows, or add --force",
+        first.description
+    )))
 }
 
 pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {

@@ -25,7 +25,20 @@ pub(super) fn list(
     let mut principals = lock.spellings.clone();
     principals.push(lock.user.clone());
     let mut items = robot_tokens(view, &principals);
+    let roles = roles_of(view, principals)?;
+    items.extend(roles.items);
 
+    let complete = roles.complete && items.len() <= ITEMS_MAX;
+    items.truncate(ITEMS_MAX);
+    Ok(ListRemainingAccessResponse { items, complete })
+}
+
+/// The roles that these principals have by name, at Muster and in the clusters.
+pub(super) fn roles_of(
+    view: &View<'_>,
+    principals: Vec<String>,
+) -> Result<ListRemainingAccessResponse, Status> {
+    let mut items = Vec::new();
     let reviewed =
         review::list(view, &ListAccessRequest { principals, ..ListAccessRequest::default() })?;
     let own = reviewed.rows.iter().filter(|row| {
@@ -42,9 +55,7 @@ pub(super) fn list(
         }
     }
 
-    let complete =
-        reviewed.incomplete == 0 && reviewed.next_page_token.is_empty() && items.len() <= ITEMS_MAX;
-    items.truncate(ITEMS_MAX);
+    let complete = reviewed.incomplete == 0 && reviewed.next_page_token.is_empty();
     Ok(ListRemainingAccessResponse { items, complete })
 }
 

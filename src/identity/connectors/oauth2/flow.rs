@@ -150,6 +150,10 @@ impl IdentitySource for OAuthConnector {
         self.service.has_groups()
     }
 
+    fn fault(&self) -> Option<&'static str> {
+        self.service.fault()
+    }
+
     async fn refresh(
         &self,
         known: ConnectorIdentity,

@@ -24,6 +24,7 @@ struct GitHub {
     api: Url,
     /// GitHub Enterprise Server does not verify addresses.
     is_enterprise_server: bool,
+    trusts_addresses: bool,
     groups: Groups,
     team_name: TeamName,
     uses_login_as_id: bool,
@@ -97,6 +98,7 @@ pub(in super::super) fn create(
         base,
         api,
         is_enterprise_server: !host.is_empty(),
+        trusts_addresses: flag(config, "insecureSkipEmailVerified")?,
         groups,
         team_name,
         uses_login_as_id: flag(config, "useLoginAsID")?,
@@ -161,6 +163,13 @@ impl Service for GitHub {
 
     fn rejects_grant(&self, rejection: &Rejection) -> bool {
         matches!(rejection.code.as_str(), "bad_verification_code" | "bad_refresh_token")
+    }
+
+    fn fault(&self) -> Option<&'static str> {
+        (self.is_enterprise_server && !self.trusts_addresses).then_some(
+            "GitHub Enterprise Server verifies no addresses: make sure that users cannot add those of \
+             others, and set insecureSkipEmailVerified: true",
+        )
     }
 
     fn missing_restriction(&self) -> Option<MissingRestriction> {

@@ -51,6 +51,11 @@ trait Service: Send + Sync {
 
     fn has_groups(&self) -> bool;
 
+    /// See [`super::interface::IdentitySource::fault`].
+    fn fault(&self) -> Option<&'static str> {
+        None
+    }
+
     /// For a service where anybody may register: the absent setting that would keep strangers out.
     fn missing_restriction(&self) -> Option<MissingRestriction> {
         None

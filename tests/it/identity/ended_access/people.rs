@@ -77,7 +77,12 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
 
     set_user(&provider, "next", "ann@example.com", true);
     assert_refused(&site, "is locked").await;
-    assert_eq!(json("user release ann@example.com")["lock"]["user"], "user:former/ann@example.com");
+    let refused = site.admin.fails(&["user", "release", "ann@example.com"]);
+    assert!(refused.contains("such as debugger at Muster"), "{refused}");
+    assert_eq!(
+        json("user release ann@example.com --force")["lock"]["user"],
+        "user:former/ann@example.com"
+    );
     let token = site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
     let accounts = json("user list ann@")["accounts"].take();
     assert_eq!([&accounts[0]["state"], &accounts[1]["state"]], ["locked", "active"]);

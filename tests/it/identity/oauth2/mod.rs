@@ -140,7 +140,7 @@ async fn login_url(
 fn callback(query: &[(&str, &str)], requirements: LoginRequirements) -> ConnectorCallback {
     let ConnectorLoginRequest { callback, nonce, verifier, .. } = login_request(requirements);
     let query = query.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
-    ConnectorCallback { callback, query, proxy_headers: None, nonce, verifier, requirements }
+    ConnectorCallback { callback, query, headers: Vec::new(), nonce, verifier, requirements }
 }
 
 /// ID, name, preferred name and address.

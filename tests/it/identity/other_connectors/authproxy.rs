@@ -10,6 +10,7 @@ use crate::support::provider::{
 use crate::support::replicas::Replicas;
 
 const ANN: (&str, &str) = ("X-Remote-User", "ann@example.com");
+const SECRET: (&str, &str) = ("X-Proxy-Secret", "0123456789abcdef");
 
 /// Starts a login, and sends these headers to the callback at `path`.
 async fn call_back(
@@ -33,8 +34,8 @@ fn assert_refused(replicas: &Replicas, page: &BrowserResponse, reason: &str) {
 }
 
 #[tokio::test]
-async fn the_headers_of_a_trusted_proxy_name_the_user() {
-    let replicas = start_provider_with_flags(1, &["--trusted-proxy=127.0.0.1/32"]).await;
+async fn the_headers_of_the_proxy_name_the_user() {
+    let replicas = start_provider_with_flags(1, &[]).await;
     let custom = json!({
         "userHeader": "X-User", "emailHeader": "X-User", "groupHeader": "X-Roles",
         "groupHeaderSeparator": ";", "allowedEmailDomains": ["example.com"], "groupPrefix": "p:",
@@ -43,11 +44,13 @@ async fn the_headers_of_a_trusted_proxy_name_the_user() {
         "emailHeader": "X-Remote-User-Email", "userNameHeader": "X-Remote-User-Name",
         "groupHeader": "X-Remote-Group", "staticGroups": ["all"], "allowedEmailDomains": ["example.com"],
     });
-    for (id, config) in [("proxy", usual), ("custom", custom)] {
+    for (id, mut config) in [("proxy", usual), ("custom", custom)] {
+        config["proxySecret"] = json!(SECRET.1);
         create_connector(&replicas.client(0), id, "authproxy", &config.to_string()).await;
     }
     let log_in = async |connector: &str, headers: &[(&str, &str)]| {
-        call_back(&replicas, connector, &format!("/callback/{connector}"), headers).await
+        let headers = [headers, &[SECRET]].concat();
+        call_back(&replicas, connector, &format!("/callback/{connector}"), &headers).await
     };
     let user = async |connector: &str, headers: &[(&str, &str)]| {
         let code = log_in(connector, headers).await.query_parameter("code");
@@ -78,19 +81,20 @@ async fn the_headers_of_a_trusted_proxy_name_the_user() {
     assert_refused(&replicas, &repeated, "X-Remote-User is repeated");
     // The proxy authenticates only the connector's own path.
     for path in ["/callback", "/callback/custom"] {
-        let page = call_back(&replicas, "proxy", path, &[ANN]).await;
+        let page = call_back(&replicas, "proxy", path, &[ANN, SECRET]).await;
         assert!(page.status >= 400 && page.location.is_empty(), "{path}: {page:?}");
     }
 }
 
 #[tokio::test]
-async fn a_direct_request_is_refused() {
-    let replicas = start_provider_with_flags(1, &["--trusted-proxy=127.0.0.2/32"]).await;
-    create_connector(&replicas.client(0), "proxy", "authproxy", r#"{"emailHeader": "X-Mail"}"#)
-        .await;
-    let headers = [ANN, ("X-Forwarded-For", "127.0.0.2")];
-    let page = call_back(&replicas, "proxy", "/callback/proxy", &headers).await;
-    assert_refused(&replicas, &page, "--trusted-proxy");
+async fn a_request_through_another_trusted_proxy_is_refused() {
+    let replicas = start_provider_with_flags(1, &["--trusted-proxy=127.0.0.1/32"]).await;
+    let config = json!({"emailHeader": "X-Mail", "proxySecret": SECRET.1});
+    create_connector(&replicas.client(0), "proxy", "authproxy", &config.to_string()).await;
+    for headers in [&[ANN][..], &[ANN, (SECRET.0, "guess")]] {
+        let page = call_back(&replicas, "proxy", "/callback/proxy", headers).await;
+        assert_refused(&replicas, &page, "did not come from the proxy");
+    }
 }
 
 #[test]
@@ -99,5 +103,6 @@ fn invalid_and_risky_header_settings_are_reported() {
     let error = open(json!({"groupHeader": "X Groups"})).unwrap_err();
     assert!(error.contains("groupHeader must be the name of an HTTP header"), "{error}");
     assert!(open(json!({})).unwrap().faults()[0].contains("set emailHeader"));
-    assert_eq!(open(json!({"emailHeader": "X-Mail"})).unwrap().faults(), [""; 0]);
+    let complete = json!({"emailHeader": "X-Mail", "proxySecret": SECRET.1});
+    assert_eq!(open(complete).unwrap().faults(), [""; 0]);
 }
