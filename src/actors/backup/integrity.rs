@@ -1,7 +1,7 @@
 //! Finds out whether the newest backup is still whole. It was verified when it was written, but its
 //! file can be cut off or overwritten later.
 
-use muster_backup::{BackupError, BackupStore, StoredBackup};
+use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup};
 use muster_base::runtime::supervisor;
 
 use super::Backups;
@@ -10,7 +10,13 @@ use super::Backups;
 #[derive(Clone, Copy)]
 pub(super) struct ExaminedBackup {
     listed: StoredBackup,
-    pub(super) is_damaged: bool,
+    is_damaged: bool,
+}
+
+impl ExaminedBackup {
+    pub(super) fn name_if_damaged(self) -> Option<BackupName> {
+        self.is_damaged.then_some(self.listed.name)
+    }
 }
 
 /// A backup can be large, so it is read only if the `previous` examination does not apply to it, and

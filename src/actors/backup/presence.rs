@@ -3,7 +3,7 @@
 //! also shows a restored copy of this group, which the leader answers with a backup. The leader also
 //! checks that the newest backup is whole.
 //!
-//! A *finding* is a text that says what is wrong with one listing of the destination. `grace` is
+//! A *finding* is the problem with one listing of the destination. `grace` is
 //! `--heartbeat-grace`, a minute by default, which also sets the pace of these checks.
 
 use std::collections::BTreeSet;
@@ -106,16 +106,17 @@ impl Presence {
         backups: Backups,
         listed: Result<Vec<StoredBackup>, BackupError>,
         grace: Duration,
-    ) -> Option<String> {
+    ) -> Option<HealthProblem> {
+        let missing = |text: &str| HealthProblem::new(ProblemKind::BackupsMissing, text);
         let stored = match listed {
             Ok(stored) => stored,
             Err(error) if error.is_missing_folder() => Vec::new(),
             // No backup is expected yet, so none can be missing.
             Err(_) if self.expected.is_none() => return None,
             Err(_) => {
-                return Some(
-                    "it cannot list the backups: check its access to the destination".to_owned(),
-                );
+                return Some(missing(
+                    "it cannot list the backups: check its access to the destination",
+                ));
             }
         };
 
@@ -124,17 +125,20 @@ impl Presence {
         if let Some(expected) = self.expected
             && newest.is_none_or(|seconds| seconds < expected.seconds)
         {
-            return Some(
+            return Some(missing(
                 "the newest backup is missing at its destination, so it was deleted or the \
                  replicas do not share it: give all replicas the same --backup-to, or write a new \
                  backup with muster backup run --to DESTINATION, and with --backup-key-file if \
-                 the replicas have one"
-                    .to_owned(),
-            );
+                 the replicas have one",
+            ));
         }
 
-        if self.examined.is_some_and(|newest| newest.is_damaged) {
-            return Some("the newest backup is damaged: check the storage, and write another one with muster backup create".to_owned());
+        if let Some(name) = self.examined.and_then(ExaminedBackup::name_if_damaged) {
+            let text = format!(
+                "the newest backup {name} is damaged: check the storage, and write another one \
+                 with muster backup create"
+            );
+            return Some(HealthProblem::new(ProblemKind::BackupsDamaged, text));
         }
 
         // A backup is overdue if it was already due `writing_time` ago, and still does not exist.
@@ -142,7 +146,10 @@ impl Presence {
         let overdue_cutoff = backups.now().saturating_sub_unsigned(writing_time.as_secs());
         let is_overdue = backups.options.schedule.is_due(newest, overdue_cutoff);
         if is_overdue && self.started.elapsed() > writing_time {
-            return Some("a backup is overdue: give all replicas the same --backup-schedule, and read the leader's log".to_owned());
+            return Some(missing(
+                "a backup is overdue: give all replicas the same --backup-schedule, and read the \
+                 leader's log",
+            ));
         }
         None
     }
@@ -203,9 +210,7 @@ impl Handler<CheckPresence> for BackupActor {
             let is_first_finding = finding.is_some() && !presence.had_finding;
             presence.had_finding = finding.is_some();
             if !is_first_finding {
-                let problem =
-                    finding.map(|text| HealthProblem::new(ProblemKind::BackupsMissing, text));
-                server.replica.report(Check::StoredBackups, problem);
+                server.replica.report(Check::StoredBackups, finding);
             }
         }))
     }

@@ -504,13 +504,20 @@ kinds! {
         remedy: CHECK_DESTINATION,
         concern: Backups, command: "muster backup list", runbook: "MusterBackupFailing",
     }
-    /// The replica sees no recent backup, because the backup is overdue, damaged or deleted, or is on the disk of
+    /// The replica sees no recent backup, because the backup is overdue or deleted, or is on the disk of
     /// another host. A restore would lose more changes.
     BackupsMissing = "backups_missing" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
         title: "No recent backup was found by REPLICA",
         remedy: CHECK_DESTINATION,
         concern: Backups, command: "muster backup list", runbook: "MusterBackupMissing",
+    }
+    /// The leader finds the newest backup empty, cut off or altered.
+    BackupsDamaged = "backups_damaged" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "A damaged backup was found by REPLICA",
+        remedy: "Check the storage, and run muster backup create.",
+        concern: Backups, command: "muster backup list", runbook: "backups_damaged",
     }
     /// The setting `notify-root-token` is on, and the root token was used or replaced in the last 15 minutes.
     RootTokenUsed = "root_token_used" {

@@ -166,7 +166,10 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
                 fs::write(&path, &fs::read(&path).unwrap()[..100]).unwrap();
             }
         }
-        admin.findings("problems").into_iter().find(|it| it.to_string().contains("is damaged"))
+        admin
+            .findings("problems")
+            .into_iter()
+            .find(|it| it.to_string().contains(".snap is damaged"))
     });
     admin.ok("backup run --to backups");
     admin.wait_passed("backups");

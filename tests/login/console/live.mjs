@@ -51,13 +51,17 @@ export function liveScenarios(site) {
       front.only = null;
     }),
 
-    'console: an empty backup is not green': () => site.visit({ token: site.root }, async (page) => {
+    'console: the card, the list and the doctor call an empty backup damaged': () => site.visit({ token: site.root }, async (page) => {
+      // The leader checks once in each heartbeat grace of a minute, and confirms its finding.
       await until('the warning', async () => {
         const [newest] = (await site.call('muster.v1.Backup/List')).backups;
         fs.truncateSync(group.file(`backups/${newest.name}`));
         await page.goto(`${site.url}/backups`);
-        return await page.locator('.verdict.warn').count() > 0;
-      });
+        return await page.getByRole('rowheader', { name: `${newest.name} Damaged` }).count() > 0;
+      }, 100_000);
+      assert.match(await page.locator('.verdict.warn').innerText(), /The newest backup is damaged/);
+      await page.goto(`${site.url}/checklist`);
+      await page.getByText('.snap is damaged').first().waitFor();
       await site.call('muster.v1.Backup/Create');
     }),
 

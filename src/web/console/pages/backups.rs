@@ -39,6 +39,7 @@ struct Row {
     time: Time,
     size: String,
     origin: &'static str,
+    is_damaged: bool,
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
@@ -60,6 +61,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         } else {
             "Scheduled"
         },
+        is_damaged: is_damaged(&backup.name, &findings),
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
     Ok(context.show(&Backups {
@@ -100,6 +102,11 @@ fn problem(findings: &[HealthFinding]) -> Option<(ProblemKind, &str)> {
     })
 }
 
+fn is_damaged(backup: &str, findings: &[HealthFinding]) -> bool {
+    let label = ProblemKind::BackupsDamaged.label();
+    findings.iter().any(|finding| finding.kind == label && finding.text.contains(backup))
+}
+
 fn status_card(
     context: &RequestContext,
     list: &ListBackupsResponse,
@@ -119,6 +126,7 @@ fn status_card(
                 "Backups cannot be written"
             }
             ProblemKind::BackupsMissing => "No recent backup was found",
+            ProblemKind::BackupsDamaged => "The newest backup is damaged",
             _ => "Backups need attention",
         };
         (Tone::Warn, headline.to_owned(), sentence(text))
@@ -144,7 +152,6 @@ fn newest_backup(context: &RequestContext, list: &ListBackupsResponse) -> (Tone,
 
     match list.backups.first() {
         None => (Tone::Idle, "No backup yet".to_owned(), next),
-        Some(last) if last.bytes == 0 => (Tone::Warn, "The last backup is empty".to_owned(), next),
         Some(last) => {
             (tone, format!("Last backup {}", context.relative(last.written).text()), next)
         }
