@@ -39,8 +39,9 @@ export function liveScenarios(site) {
       const leader = await group.leader();
       const follower = group.members.find((it) => it !== leader);
       const offline = page.getByText('No connection to Muster');
-      front.only = follower;
-      for (const path of ['', '/checklist', '/audit']) {
+      // With `null`, the other replicas answer two of three requests.
+      for (const [path, only] of ['', '/checklist', '/audit'].flatMap((it) => [[it, follower], [it, null]])) {
+        front.only = only;
         await page.goto(site.url + path);
         follower.process.kill('SIGSTOP');
         // The test's own polling needs some time, too.
@@ -48,7 +49,6 @@ export function liveScenarios(site) {
         await offline.waitFor({ state: 'hidden' });
       }
       await page.getByText('Loaded at').waitFor();
-      front.only = null;
     }),
 
     'console: the card, the list and the doctor call an empty backup damaged': () => site.visit({ token: site.root }, async (page) => {

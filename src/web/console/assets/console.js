@@ -3,22 +3,23 @@
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
-// Some pages are costly, or hundreds of users have them open during an outage.
-const POLL_MS = document.querySelector('[data-rare-updates]') ? 30000 : 2000;
-// The title of a hidden tab has the number of critical incidents.
-const HIDDEN_POLL_MS = 30000;
+const POLL_MS = 2000;
+// For pages that are costly, or that hundreds of users have open during an outage. Also for a hidden tab, whose title has the number of critical incidents.
+const RARE_POLL_MS = 30000;
 // An update would end a selection of text.
 const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
-// Together, these two let every page notice a hanging replica within five seconds.
-const PING_MS = 1500;
-const PING_TIMEOUT_MS = 3000;
-// Behind a load balancer, an update can hang although other replicas answer the pings.
-const UPDATE_LATE_MS = POLL_MS * 1.5;
-const AGE_MS = 500;
+// A load balancer that takes turns sends a ping to each of five replicas so soon that a hanging one is noticed within five seconds.
+const PING_MS = 500;
+const PING_TIMEOUT_MS = 2500;
+const UPDATE_LATE_MS = 3500;
+
+const hasRareUpdates = Boolean(document.querySelector('[data-rare-updates]'));
 
 let updated = Date.now();
 let answered = Date.now();
+// When a ping has last timed out.
+let timedOut = 0;
 // When the oldest update without a response was requested; 0 if there is none.
 let waitingSince = 0;
 let announced = 0;
@@ -33,7 +34,9 @@ const summary = () => [...document.querySelectorAll('#no-quorum strong, [data-su
 let lastSummary = summary();
 
 function tick() {
-  if (isSignedOut || (document.hidden && Date.now() - updated < HIDDEN_POLL_MS)) return;
+  // A failed update is repeated soon, because the warning stays until one succeeds.
+  const isRare = document.hidden || (hasRareUpdates && waitingSince === 0);
+  if (isSignedOut || (isRare && Date.now() - updated < RARE_POLL_MS)) return;
   if (!isUpdating && (!getSelection()?.toString() || Date.now() - updated > SELECTION_MS)) {
     isUpdating = true;
     waitingSince ||= Date.now();
@@ -43,10 +46,12 @@ function tick() {
 
 async function ping() {
   if (document.hidden || isSignedOut) return;
-  const request = fetch('/console/assets/icon.svg', { method: 'HEAD', cache: 'no-store', signal: AbortSignal.timeout(PING_TIMEOUT_MS) });
-  if (await request.then((response) => response.ok, () => false)) answered = Date.now();
-  // A single failure is normal while a load balancer replaces a replica.
-  isUnreachable = Date.now() - answered >= PING_TIMEOUT_MS;
+  const signal = AbortSignal.timeout(PING_TIMEOUT_MS);
+  const response = await fetch('/console/assets/icon.svg', { method: 'HEAD', cache: 'no-store', signal }).catch(() => null);
+  if (response?.ok) answered = Date.now();
+  else if (signal.aborted) timedOut = Date.now();
+  // A single refusal is normal while a load balancer replaces a replica. A timeout counts even if other replicas answer.
+  isUnreachable = Date.now() - answered >= PING_TIMEOUT_MS || Date.now() - timedOut < 2 * PING_TIMEOUT_MS;
   showAge();
 }
 
@@ -108,7 +113,7 @@ document.addEventListener('keydown', (event) => {
 });
 
 setInterval(ping, PING_MS);
-setInterval(showAge, AGE_MS);
+setInterval(showAge, PING_MS);
 
 if (element('live').hasAttribute('hx-get')) {
   document.addEventListener('htmx:after:request', checkResponse);
