@@ -225,13 +225,10 @@ impl ProblemDescription {
                     stable"
                 .to_owned();
         }
-        // The event has only the limit at its time.
+        // The figures of the event are those at the opening.
         if incident.is_open() && incident.current_problem().kind() == Kind::QuotaNear {
             let clusters = count_licensed_clusters(state.fleet(), state.enterprise());
-            return format!(
-                "the number of clusters is {clusters}, and the limit is {}",
-                state.cluster_limit()
-            );
+            return sentences::quota_sentence(clusters, state.cluster_limit());
         }
         ProblemDescription::sentence(incident, incident.current_problem(), now)
     }

@@ -226,6 +226,8 @@ pub enum Feature {
     PlainRecords,
     /// Snapshots have the older audit records in compressed blocks, and a new group keeps more of them.
     AuditBlocks,
+    /// The event of a near limit of clusters has their number.
+    CountedQuota,
 }
 
 impl Feature {
@@ -313,6 +315,7 @@ impl Feature {
             | Self::SingleAlerts
             | Self::ExcusedStalls
             | Self::PlainRecords
+            | Self::CountedQuota
             | Self::AuditBlocks => 12,
         }
     }

@@ -63,7 +63,9 @@ pub enum Details {
         days_left: u64,
         end: Option<String>,
     },
+    /// Feature levels before 12 do not record the number of `clusters`.
     QuotaNear {
+        clusters: Option<u64>,
         limit: u64,
     },
     /// The `witness` is the cluster or replica that has revealed a restore of Muster's volumes.

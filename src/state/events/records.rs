@@ -98,7 +98,10 @@ fn load_details(record: &FleetEvent) -> Option<Details> {
         Kind::LicenseExpiring | Kind::LicenseExpired => {
             Details::LicenseEnding { days_left: current.parse().ok()?, end: non_empty(reason) }
         }
-        Kind::QuotaNear => Details::QuotaNear { limit: current.parse().ok()? },
+        Kind::QuotaNear => Details::QuotaNear {
+            clusters: (*count > 0).then_some(*count),
+            limit: current.parse().ok()?,
+        },
         Kind::RestoreQuarantined => Details::Quarantined { witness: non_empty(current) },
         Kind::MemberJoined
         | Kind::MemberPromoted
@@ -176,7 +179,9 @@ fn details_record(details: &Details) -> FleetEvent {
         Details::LicenseEnding { days_left, end } => {
             texts("", &days_left.to_string(), or_empty(end))
         }
-        Details::QuotaNear { limit } => texts("", &limit.to_string(), ""),
+        Details::QuotaNear { clusters, limit } => {
+            FleetEvent { count: clusters.unwrap_or(0), ..texts("", &limit.to_string(), "") }
+        }
         Details::Quarantined { witness: current } | Details::BackupFailed { cause: current } => {
             texts("", or_empty(current), "")
         }

@@ -14,6 +14,10 @@ use crate::texts::duration_words;
 use crate::time::{DurationExt as _, LogTime};
 pub use muster_types::component::LOCKED_OUT;
 
+pub fn quota_sentence(clusters: u64, limit: u64) -> String {
+    format!("the number of clusters is {clusters}, and the limit is {limit}")
+}
+
 /// Describes an event, such as `cluster pach-1 is unknown: three heartbeats are missing`.
 pub fn event_sentence(event: &Event) -> String {
     let subject = &event.subject;
@@ -79,7 +83,8 @@ pub fn event_sentence(event: &Event) -> String {
                 after(", at ", end)
             )
         }
-        Details::QuotaNear { limit } => {
+        Details::QuotaNear { clusters: Some(clusters), limit } => quota_sentence(*clusters, *limit),
+        Details::QuotaNear { clusters: None, limit } => {
             format!("the number of clusters has reached at least 80 % of the limit of {limit}")
         }
         Details::Quarantined { witness: Some(witness) } => format!(

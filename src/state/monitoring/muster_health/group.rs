@@ -97,7 +97,8 @@ pub(crate) fn quota_event(state: &State, was_near: bool) -> Option<Event> {
     if !is_near {
         return None;
     }
-    Some(Event::new(Details::QuotaNear { limit }).with_severity(Severity::Warning))
+    let clusters = state.has(Feature::CountedQuota).then_some(clusters);
+    Some(Event::new(Details::QuotaNear { clusters, limit }).with_severity(Severity::Warning))
 }
 
 fn quarantine_problem(state: &State) -> Option<Event> {

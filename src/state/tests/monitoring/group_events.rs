@@ -88,8 +88,29 @@ fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() 
         cluster c1 registered
         cluster c2 registered
         cluster c3 registered
-        the number of clusters has reached at least 80 % of the limit of 5
+        the number of clusters is 4, and the limit is 5
         cluster c4 registered
         cluster new sent a heartbeat with an ID or secret that the restored group lacks"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
+}
+
+#[test]
+fn the_event_of_an_exceeded_license_has_the_number_of_clusters_from_level_12() {
+    for (level, sentence) in [
+        (11, "the number of clusters has reached at least 80 % of the limit of 3"),
+        (12, "the number of clusters is 12, and the limit is 3"),
+    ] {
+        let mut replica = ScriptReplica::at_level(level);
+        replica.run_line("at=1 activate code=a expires=10000000");
+        for number in 0..12 {
+            replica.run_line(&format!("add c{number} x secret=s"));
+        }
+        let before = replica.state.events().last();
+        replica.run_line("activate code=b expires=10000000 max=3");
+        evaluate(&mut replica, 1);
+
+        replica.state = State::from_records(replica.state.records()).unwrap();
+        let events = events_after(&replica, before);
+        assert!(events.iter().any(|it| it == sentence), "{events:?}");
+    }
 }
