@@ -60,7 +60,7 @@ pub(super) fn serve(
     limits: &Listeners,
     diagnostics: DiagnosticsSource,
 ) -> std::io::Result<Servers> {
-    muster_web::set_brand(&server.config.brand);
+    muster_web::init_theme(&server.config.brand, server.config.console);
     let pages_tls = if server.config.plaintext_login { None } else { ports.api_tls.clone() };
 
     let provider_pages = LimitedPages {

@@ -23,5 +23,5 @@ mod workers;
 pub use callback::start;
 pub use server::SHUTDOWN_TIMEOUT;
 pub use shared_port::{LimitedPages, SharedPort};
-pub use theme::set_brand;
+pub use theme::init_theme;
 pub use workers::Pages;

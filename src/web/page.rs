@@ -41,8 +41,6 @@ pub(super) struct Message<'a> {
     pub(super) reference: Option<&'a str>,
     /// Where the user can start a new sign-in.
     pub(super) console_url: Option<&'a str>,
-    /// Only the console's pages are certain to have the manual at their own address.
-    pub(super) manual_url: Option<&'a str>,
 }
 
 impl<'a> Message<'a> {
@@ -52,16 +50,7 @@ impl<'a> Message<'a> {
         text: &'a str,
         action: &'a str,
     ) -> Message<'a> {
-        Message {
-            status,
-            title,
-            text,
-            action,
-            has_mark: false,
-            reference: None,
-            console_url: None,
-            manual_url: None,
-        }
+        Message { status, title, text, action, has_mark: false, reference: None, console_url: None }
     }
 
     pub(super) fn response(&self) -> HttpResponse {

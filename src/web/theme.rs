@@ -10,23 +10,25 @@ static THEME: OnceLock<Theme> = OnceLock::new();
 
 pub(super) struct Theme {
     pub(super) brand: Brand,
+    /// Whether the manual is served, so that the pages can link to it.
+    pub(super) has_manual: bool,
     /// The style sheet, which `layout.html` embeds.
     pub(super) style: String,
     /// What a `Content-Security-Policy` must allow for the style sheet and the logo.
     pub(super) sources: String,
 }
 
-/// Sets the brand, before the first page is served.
-pub fn set_brand(brand: &Brand) {
-    THEME.get_or_init(|| Theme::new(brand.clone()));
+/// Call it before the first page is served.
+pub fn init_theme(brand: &Brand, has_manual: bool) {
+    THEME.get_or_init(|| Theme::new(brand.clone(), has_manual));
 }
 
 pub(super) fn theme() -> &'static Theme {
-    THEME.get_or_init(|| Theme::new(Brand::default()))
+    THEME.get_or_init(|| Theme::new(Brand::default(), false))
 }
 
 impl Theme {
-    fn new(brand: Brand) -> Theme {
+    fn new(brand: Brand, has_manual: bool) -> Theme {
         let colors = brand.color.map(|color| {
             format!(
                 ":root {{ --brand: #{}; --on-brand: {}; }}\n",
@@ -37,7 +39,12 @@ impl Theme {
         let style = include_str!("page.css").to_owned() + &colors.unwrap_or_default();
         let digest = BASE64_STANDARD.encode(Sha256::digest(&style));
         let images = if brand.logo.is_some() { "img-src data:; " } else { "" };
-        Theme { brand, style, sources: format!("style-src 'sha256-{digest}'; {images}") }
+        Theme {
+            brand,
+            has_manual,
+            style,
+            sources: format!("style-src 'sha256-{digest}'; {images}"),
+        }
     }
 
     pub(super) fn name(&self) -> &str {

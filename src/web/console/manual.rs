@@ -15,7 +15,10 @@ use serde::Deserialize;
 use super::download::compressed;
 
 /// The paths below it are those of the repository, so links to the repository need only another start.
-pub(super) const DOCS_URL: &str = "/console/docs";
+const DOCS_URL: &str = "/console/docs";
+
+/// The data of routes on a port that has no other pages of the console.
+pub(super) struct WithoutConsole;
 
 #[derive(Template)]
 #[template(path = "console/manual.html")]
@@ -24,6 +27,7 @@ struct ManualPage<'a> {
     chapters: Vec<Chapter>,
     query: &'a str,
     content: Content<'a>,
+    has_console: bool,
 }
 
 enum Content<'a> {
@@ -36,17 +40,16 @@ impl ManualPage<'_> {
     fn shows(&self, path: &str) -> bool {
         matches!(self.content, Content::Text { section, .. } if section.page.path == path)
     }
+}
 
-    fn respond(&self, request: &HttpRequest) -> HttpResponse {
-        let Ok(html) = self.render() else { return HttpResponse::InternalServerError().finish() };
-        let is_found = !matches!(self.content, Content::NotFound);
-        let status = if is_found { StatusCode::OK } else { StatusCode::NOT_FOUND };
-        compressed(
-            request,
-            HttpResponse::build(status).content_type("text/html; charset=utf-8"),
-            html,
-        )
-    }
+fn respond(request: &HttpRequest, title: &str, query: &str, content: Content<'_>) -> HttpResponse {
+    let is_found = !matches!(content, Content::NotFound);
+    let status = if is_found { StatusCode::OK } else { StatusCode::NOT_FOUND };
+
+    let has_console = request.app_data::<WithoutConsole>().is_none();
+    let page = ManualPage { title, chapters: contents(), query, content, has_console };
+    let Ok(html) = page.render() else { return HttpResponse::InternalServerError().finish() };
+    compressed(request, HttpResponse::build(status).content_type("text/html; charset=utf-8"), html)
 }
 
 #[derive(Deserialize)]
@@ -72,8 +75,7 @@ pub(super) async fn file(request: HttpRequest) -> HttpResponse {
         let runbooks: Vec<_> =
             titles::runbooks_of(&search).into_iter().map(Runbook::title).collect();
         let content = Content::Hits(muster_manual::search(&search, &runbooks));
-        let page = ManualPage { title: "Search", chapters: contents(), query: &search, content };
-        return page.respond(&request);
+        return respond(&request, "Search", &search, content);
     }
 
     let path = match request.match_info().query("path") {
@@ -100,11 +102,9 @@ fn show(request: &HttpRequest, section: Option<Section>) -> HttpResponse {
     let Some(section) = section else { return not_found(request) };
     let html = section.to_html(DOCS_URL);
     let content = Content::Text { section: &section, headings: section.subsections(), html };
-    ManualPage { title: &section.heading, chapters: contents(), query: "", content }
-        .respond(request)
+    respond(request, &section.heading, "", content)
 }
 
 fn not_found(request: &HttpRequest) -> HttpResponse {
-    ManualPage { title: "Not found", chapters: contents(), query: "", content: Content::NotFound }
-        .respond(request)
+    respond(request, "Not found", "", Content::NotFound)
 }

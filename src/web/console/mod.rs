@@ -25,7 +25,7 @@ mod wording;
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, ServiceConfig};
-use actix_web::{HttpRequest, HttpResponse, guard};
+use actix_web::{HttpRequest, HttpResponse, Scope, guard};
 use futures::future::LocalBoxFuture;
 use muster_actors::context::ServerContext;
 use muster_actors::context::local_api::LocalApi;
@@ -169,12 +169,7 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
     if !server.config.console {
         return;
     }
-    let mut scope = web::scope(PREFIX)
-        .route("/assets/{name}", get_or_head().to(assets::serve))
-        .route("/runbooks", get_or_head().to(manual::all_runbooks))
-        .route("/runbooks/{name}", get_or_head().to(manual::runbook))
-        .route("/docs", get_or_head().to(manual::file))
-        .route("/docs/{path:.*}", get_or_head().to(manual::file));
+    let mut scope = manual_scope();
     for route in ROUTES.iter().chain(NOT_FOUND) {
         let methods = guard::Any(guard::Get()).or(guard::Head());
         let methods = if route.kind == Kind::Page { methods } else { methods.or(guard::Post()) };
@@ -186,14 +181,38 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
         scope = scope.route(route.path, web::route().guard(methods).to(handler));
     }
 
-    let headers = DefaultHeaders::new()
+    app.service(scope.wrap(headers()));
+}
+
+/// Adds only the manual, for the port of the provider, whose pages link to it.
+pub(super) fn configure_manual(app: &mut ServiceConfig, server: &ServerContext) {
+    if !server.config.console {
+        return;
+    }
+    // Any other path below `/console` may be that of the issuer.
+    let is_manual = guard::fn_guard(|request| {
+        matches!(request.head().uri.path().split('/').nth(2), Some("assets" | "runbooks" | "docs"))
+    });
+    app.service(manual_scope().guard(is_manual).app_data(manual::WithoutConsole).wrap(headers()));
+}
+
+fn manual_scope() -> Scope {
+    web::scope(PREFIX)
+        .route("/assets/{name}", get_or_head().to(assets::serve))
+        .route("/runbooks", get_or_head().to(manual::all_runbooks))
+        .route("/runbooks/{name}", get_or_head().to(manual::runbook))
+        .route("/docs", get_or_head().to(manual::file))
+        .route("/docs/{path:.*}", get_or_head().to(manual::file))
+}
+
+fn headers() -> DefaultHeaders {
+    DefaultHeaders::new()
         .add((header::CONTENT_SECURITY_POLICY, POLICY))
         .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .add((header::X_FRAME_OPTIONS, "DENY"))
         // With `no-referrer`, forms would send `Origin: null`.
         .add((header::REFERRER_POLICY, "same-origin"))
-        .add((header::CACHE_CONTROL, "no-store"));
-    app.service(scope.wrap(headers));
+        .add((header::CACHE_CONTROL, "no-store"))
 }
 
 async fn handle(

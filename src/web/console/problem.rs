@@ -11,7 +11,6 @@ use tonic::{Code, Status};
 use super::Outcome;
 use super::command::Command;
 use super::frame::Frame;
-use super::manual::DOCS_URL;
 use super::navigation::{MENU, MenuPage};
 use super::request_context::RequestContext;
 use super::text::sentence;
@@ -101,8 +100,7 @@ pub(super) fn outdated_form(context: &RequestContext) -> HttpResponse {
 
 /// A page that shows nothing of the console.
 pub(super) fn bare(message: &Message<'_>) -> HttpResponse {
-    let message = Message { manual_url: Some(DOCS_URL), ..*message };
-    crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), &message)
+    crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), message)
 }
 
 /// For a form whose object has no version, and which finds that somebody else has changed it.

@@ -25,6 +25,7 @@ use muster_login::provider::discovery;
 use tokio::time::Instant;
 
 use self::request::{ProviderRequest, ServerState, read_form, strip_issuer_path};
+use super::console;
 use super::page::security_headers;
 use super::server::get_or_head;
 use super::workers::{Pages, Routes};
@@ -44,6 +45,7 @@ pub fn start(context: &'static ServerContext) -> std::io::Result<Pages> {
             .route("/", web::to(root))
             .route("/healthz", web::to(healthz))
             .service(routes().wrap(from_fn(cors::allow_origins)).wrap(from_fn(strip_issuer_path)));
+        console::configure_manual(app, context);
         app.app_data(state.clone()).service(root.wrap(from_fn(read_form)).wrap(security_headers()));
     };
     let app: Routes = Arc::new(app);

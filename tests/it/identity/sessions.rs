@@ -302,3 +302,23 @@ async fn pages_show_the_brand_as_text() {
     }
     assert!(page.header("content-security-policy").contains("img-src data:;"));
 }
+
+#[tokio::test]
+async fn pages_link_to_the_manual_on_their_own_port_unless_the_console_is_disabled() {
+    for (flags, has_manual) in [(&[][..], true), (&["--no-console"][..], false)] {
+        let replicas = start_provider_with_flags(1, flags).await;
+        for path in ["/device", "/no-such-page"] {
+            let page = Visitor::at(0).get(&replicas, path).await;
+            assert_eq!(page.body.contains(r#"href="/console/docs""#), has_manual, "{path}");
+        }
+
+        let issuer = provider_url(&replicas, 0, "");
+        let origin = issuer.trim_end_matches("/dex");
+        for path in ["docs", "runbooks", "assets/style.css"] {
+            let page = Browser::default().get(&format!("{origin}/console/{path}")).await;
+            assert_eq!(page.status == 200, has_manual, "{path}");
+            assert!(!page.body.contains(r#"href="/console/incidents""#), "{path}");
+        }
+        assert_eq!(Browser::default().get(&format!("{origin}/console/sign-in")).await.status, 404);
+    }
+}

@@ -105,7 +105,7 @@ async function assertBrand(page, { name }) {
     // biome-ignore lint/performance/useDomNodeTextContent: only visible text counts.
     name: document.querySelector('header')?.innerText.trim(),
     hasLogo: document.querySelector('header img')?.naturalWidth > 0,
-    help: document.querySelector('footer a')?.href,
+    help: [...document.querySelectorAll('footer a')].find((it) => it.textContent === 'Get help')?.href,
   }));
   assert.deepEqual(shown, { name, hasLogo: Boolean(name), help: name && HELP });
 }
