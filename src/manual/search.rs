@@ -110,6 +110,8 @@ struct Rank {
     /// The position among the runbooks that the caller has named.
     as_runbook: Option<Reverse<usize>>,
     words: usize,
+    /// A query such as `restore backup` asks for the procedure whose heading has the same verb.
+    is_asked_procedure: bool,
     is_primary: bool,
     score: usize,
 }
@@ -121,7 +123,10 @@ impl Entry {
             |heading: &&str| self.section.page.has_runbooks() && self.section.heading == *heading;
         let as_runbook = runbooks.iter().position(is_named).map(Reverse);
         let is_primary = !SECONDARY_PAGES.contains(&self.section.page.path);
-        let mut rank = Rank { as_runbook, words: 0, is_primary, score: 0 };
+        let verb = self.lowercase_heading.split_whitespace().next().map(stem);
+        let is_asked_procedure = self.section.page.has_runbooks() && verb == stems.first().copied();
+
+        let mut rank = Rank { as_runbook, words: 0, is_asked_procedure, is_primary, score: 0 };
         for stem in stems {
             let score = HEADING_WEIGHT * occurrences(&self.lowercase_heading, stem)
                 + occurrences(&self.lowercase_text, stem);
@@ -171,6 +176,15 @@ mod tests {
             let pages: Vec<_> =
                 search(query, &[]).iter().take(3).map(|it| it.section.page.path).collect();
             assert!(pages.contains(&page), "{query}: {pages:?}");
+        }
+    }
+
+    #[test]
+    fn a_task_finds_its_runbook_first() {
+        crate::load(muster_manual_files::FILES);
+        for query in ["restore backup", "How do I restore a backup?"] {
+            let hits = search(query, &[]);
+            assert_eq!(hits.first().unwrap().section.heading, "Restore a group", "{query}");
         }
     }
 
