@@ -37,6 +37,10 @@ pub(super) struct Form<'a> {
     /// The page to return to.
     back: String,
     error: String,
+    /// Whether the error is that the stored object has changed.
+    has_conflict: bool,
+    /// Shows this form anew, filled in from the stored object.
+    fresh_url: String,
     step: Option<Result<Step, Status>>,
     plan: Plan,
 }
@@ -61,6 +65,8 @@ impl<'a> Form<'a> {
             objection: None,
             back: back.to_owned(),
             error: String::new(),
+            has_conflict: false,
+            fresh_url: context.url().to_owned(),
             step: None,
             plan: Plan::default(),
         }
@@ -99,6 +105,11 @@ impl<'a> Form<'a> {
 
     pub(super) fn with_plan(self, plan: Plan) -> Form<'a> {
         Form { plan, ..self }
+    }
+
+    /// For a form whose own URL may contain earlier entries.
+    pub(super) fn with_fresh_url(self, fresh_url: String) -> Form<'a> {
+        Form { fresh_url, ..self }
     }
 
     pub(super) fn destructive(self) -> Form<'a> {
@@ -203,7 +214,10 @@ impl<'a> Form<'a> {
             match done.await {
                 Ok(Some(notice)) => return Ok(context.done(next, &notice)),
                 Ok(None) => (StatusCode::OK, String::new()),
-                Err(status) => (http_status::of(&status), problem::explain(context, &status)),
+                Err(status) => {
+                    self.has_conflict = problem::is_conflict(&status);
+                    (http_status::of(&status), problem::explain(context, &status))
+                }
             }
         };
 

@@ -241,7 +241,7 @@ async fn handle(
     let outcome = if route.kind != Kind::Public && context.needs_sign_in() {
         Ok(sign_in::demand(&context))
     } else if context.request.method() == Method::POST && !context.has_form_token() {
-        Ok(problem::outdated_form(&context))
+        Ok(sign_in::repeated(&context).unwrap_or_else(|| problem::outdated_form(&context)))
     } else if route.kind == Kind::Public {
         (route.handler)(&context).await
     } else {

@@ -71,7 +71,7 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
         }
         Some(conflict) if conflict.kind() == RejectionKind::VersionDiffers => {
             "Somebody else has changed or deleted this meanwhile, or you have sent this form before. \
-             Nothing was saved now. Choose Cancel to see the current state."
+             Nothing was saved now."
                 .to_owned()
         }
         Some(denial) if denial.kind() == RejectionKind::GateClosed => {
@@ -80,6 +80,11 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
         }
         _ => sentence(status.message()),
     }
+}
+
+/// Whether the object is no longer the one that the form has shown.
+pub(super) fn is_conflict(status: &Status) -> bool {
+    rejection(status).is_some_and(|it| it.kind() == RejectionKind::VersionDiffers)
 }
 
 /// A part of a response that the API always has.

@@ -57,6 +57,16 @@ pub(super) fn demand(context: &RequestContext) -> HttpResponse {
     redirect(&location)
 }
 
+/// The response to an outdated sign-in form of a visitor who has a session. A double click sends that,
+/// because the first response has replaced the cookie. The token in the form is ignored.
+pub(super) fn repeated(context: &RequestContext) -> Option<HttpResponse> {
+    if context.request.path() != "/console/sign-in" {
+        return None;
+    }
+    let notice = format!("You are signed in already, as {}.", context.principal.as_ref()?);
+    Some(context.done(own_page(context.get("next")), &notice))
+}
+
 pub(super) async fn page(context: &RequestContext) -> Outcome {
     let next = own_page(context.get("next"));
     if !context.state.auth().is_on() || (!context.needs_sign_in() && !context.is_post()) {

@@ -180,3 +180,18 @@ async fn entering_the_name_of_a_maintenance_does_not_count_as_a_changed_plan() {
     let described = call("muster.v1.Fleet/Describe", json!({"id": "a"}));
     assert_eq!(described["cluster"]["maintenanceName"], "second");
 }
+
+#[tokio::test]
+async fn a_repeated_sign_in_keeps_the_session_and_continues() {
+    let server = Server::start(&[]);
+    activate_auth(&server.replicas.client(0)).await;
+    let visitor = Visitor { form_token: "old".to_owned(), ..Visitor::sign_in(&server, ROOT_TOKEN) };
+
+    let response = visitor.post("/sign-in", "token=ignored&next=/console/clusters");
+    assert!(response.head.contains("location: /console/clusters"), "{}", response.head);
+    visitor.get("/clusters").text(200);
+    visitor.post("/sign-out", "").text(403);
+
+    let stranger = Visitor { cookie: "other=1".to_owned(), ..visitor };
+    stranger.post("/sign-in", &format!("token={ROOT_TOKEN}")).text(403);
+}

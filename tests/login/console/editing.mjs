@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 
 import { check } from './crawl.mjs';
-import { button, checkbox, fill, follow, open, row, sees, text } from './site.mjs';
+import { button, checkbox, fill, follow, link, open, row, sees, text } from './site.mjs';
 
 const ZONE = 'America/Chicago';
 
@@ -45,6 +45,12 @@ export function editingScenarios(site, pictures) {
       await save(page, 'Save the silence');
       assert.match(await page.getByRole('alert').innerText(), /Somebody else has changed/);
       assert.equal((await silence('monthly')).selector, 'team=other');
+
+      await follow(page, link(page, 'Start again from the current state'));
+      await fill(page, { time: '05:30' });
+      await save(page, 'Save the silence');
+      const saved = await silence('monthly');
+      assert.deepEqual([saved.selector, saved.schedule], ['team=other', '30 5 * * TUE#2']);
     }),
 
     'console: a receiver keeps its filters when its key is replaced': () => visit(async (page) => {

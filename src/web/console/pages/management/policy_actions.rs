@@ -37,7 +37,10 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     }
 
     let objection = emptied_choice(context).await;
-    let form = form(context, &entered(context), context.get("version")).await.objection(objection);
+    let form = form(context, &entered(context), context.get("version"))
+        .await
+        .objection(objection)
+        .with_fresh_url(url(EDIT_PATH, &[("policy", context.get("policy"))]));
     if form.open_objection().is_some() {
         return form.run("Show the plan", async { Ok(String::new()) }).await;
     }
