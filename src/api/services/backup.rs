@@ -48,7 +48,13 @@ impl backup_server::Backup for BackupService {
                 .await;
         let written = written
             .map_err(|_| Status::failed_precondition("the backup destination does not respond"))?;
-        let stored = written.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        let stored = written.map_err(|error| {
+            Status::failed_precondition(format!(
+                "the backup to {} has failed: {error}; correct that, or write one elsewhere with \
+                 muster backup run --to DIRECTORY",
+                options.destination
+            ))
+        })?;
         call.origin.set_action(format!("backup:{}", stored.name));
         Ok(Response::new(CreateBackupResponse {
             backup: Some(file_message(&stored)),

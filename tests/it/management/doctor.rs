@@ -153,6 +153,8 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
     fs::remove_dir_all(admin.cli.home().join("backups")).unwrap();
     admin.wait_finding("problems", "muster backup run");
     wait::until("the incident", || admin.ok("incident list").find("No recent backup"));
+    let refused = admin.cli.run(&["backup", "create"]);
+    assert!(refused.err.contains("or write one elsewhere"), "{refused:?}");
     admin.ok("backup run --to backups");
     admin.wait_passed("backups");
 

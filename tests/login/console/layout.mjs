@@ -59,6 +59,16 @@ export function layoutScenarios(site, pictures) {
       for (const name of ['All clusters', 'Tier test', 'Region north']) assert.match(await row(page, name).innerText(), /1 cluster/);
     }),
 
+    'console: a receiver shows its kind and its filter on a phone': () => visit(async (page) => {
+      const receiver = { name: 'pocket', kind: 'NOTIFICATION_RECEIVER_KIND_WEBHOOK', urls: ['http://127.0.0.1:1/'], regions: ['nowhere'] };
+      await site.call('muster.v1.Notification/Set', { receiver });
+      await page.setViewportSize(NARROW['320 px']);
+      await page.goto(`${site.url}/notifications`);
+      const cells = page.getByRole('row', { name: /^pocket/ }).getByRole('cell');
+      for (const name of [/^Webhook$/, /incidents in nowhere$/]) await assertReadable(cells.filter({ hasText: name }));
+      await site.call('muster.v1.Notification/Remove', { name: 'pocket' });
+    }),
+
     'console: the sign-in page leads to the manual, whose tables keep their headings on a phone': () => site.visit({}, async (page) => {
       await page.setViewportSize(NARROW['320 px']);
       await page.goto(site.url);

@@ -84,6 +84,7 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let status = find(context).await?;
     let stored = present(status.receiver)?;
 
+    let when = if stored.paused { " after its pause" } else { "" };
     let objection = emptied_choice(context).await;
     let command = muster("receiver update").argument(name);
     let mut form = Form::new(context, &format!("Edit {name}"), command, PATH)
@@ -111,8 +112,8 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         Ok(match client.set(request).await?.into_inner().open_incidents {
             0 => format!("{name} is saved."),
             open => format!(
-                "{name} is saved, and gets {} again. If the destination has changed, close them at \
-                 the previous one.",
+                "{name} is saved, and gets {} again{when}. If the destination has changed, close \
+                 them at the previous one.",
                 count(open, "open incident")
             ),
         })
