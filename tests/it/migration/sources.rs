@@ -274,7 +274,10 @@ fn connectors_of_all_types(url: &str) -> Value {
         "oauth": {"authorizationURL": url, "tokenURL": url, "userInfoURL": url},
         "oidc": {"issuer": url, "rootCAs": ["/dexcreds/ca.pem"], "redirectURI": "http://other/"},
         "openshift": {"issuer": url, "rootCA": "/dexcreds/ca.pem"},
-        "saml": {"ssoURL": url, "ca": "/dexcreds/ca.pem", "usernameAttr": "n", "emailAttr": "m"},
+        "saml": {
+            "ssoURL": url, "ssoIssuer": url, "ca": "/dexcreds/ca.pem", "usernameAttr": "n",
+            "emailAttr": "m",
+        },
     })
 }
 

@@ -32,7 +32,7 @@ export async function addConnectors(site) {
   await site.addConnector({ id: LONG_NAME, type: 'mockPassword', config: { username: 'admin', password: 'password' } });
   await site.addConnector({ id: 'totp', type: 'mockPassword', config: { username: 'admin', password: 'password', requireTOTP: true } });
   const caData = site.group.authority().toString('base64');
-  await site.addConnector({ id: 'form', type: 'saml', config: { ssoURL: `${site.wiki.url}/unused`, caData } });
+  await site.addConnector({ id: 'form', type: 'saml', config: { ssoURL: `${site.wiki.url}/unused`, ssoIssuer: 'urn:unused', caData } });
 }
 
 /// Goes through all pages, and calls `check` with the template of each.

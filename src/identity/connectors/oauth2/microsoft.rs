@@ -44,7 +44,14 @@ struct GroupSettings {
     required: Vec<String>,
     keeps_only_required: bool,
     only_security_groups: bool,
-    uses_ids: bool,
+    /// Without one, groups have their display names, as in Dex.
+    name_format: Option<NameFormat>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NameFormat {
+    DisplayName,
+    Id,
 }
 
 /// Has no `mail`, which the administrator of any tenant can set to any address. The domain of a
@@ -78,9 +85,10 @@ pub(in super::super) fn create(
         required: config.strings("groups")?,
         keeps_only_required: flag(config, "useGroupsAsWhitelist")?,
         only_security_groups: flag(config, "onlySecurityGroups")?,
-        uses_ids: match config.string_or("groupNameFormat", "name")?.as_str() {
-            "name" => false,
-            "id" => true,
+        name_format: match config.string("groupNameFormat")?.as_str() {
+            "" => None,
+            "name" => Some(NameFormat::DisplayName),
+            "id" => Some(NameFormat::Id),
             _ => return Err(invalid_setting("groupNameFormat must be name or id")),
         },
     };
@@ -177,6 +185,14 @@ impl Service for Microsoft {
         matches!(rejection.code.as_str(), "interaction_required" | "consent_required")
     }
 
+    /// IDs cannot simply be the default, because the roles of existing groups would be lost.
+    fn fault(&self) -> Option<&'static str> {
+        (self.has_groups() && self.groups.name_format.is_none()).then_some(
+            "any user could create a group with the name of another, and get its roles: set \
+             groupNameFormat to id, or to name if only administrators can create and rename groups",
+        )
+    }
+
     fn missing_restriction(&self) -> Option<MissingRestriction> {
         // An organization must own the domain of its principal names, unlike a personal account.
         if self.tenant.eq_ignore_ascii_case("organizations") {
@@ -241,7 +257,7 @@ impl Microsoft {
         let settings = &self.groups;
         let body = json!({"securityEnabledOnly": settings.only_security_groups});
         let mut groups: Vec<String> = self.list(api, ["me", "getMemberGroups"], body).await?;
-        if !settings.uses_ids {
+        if settings.name_format != Some(NameFormat::Id) {
             let mut requests = Vec::new();
             for ids in groups.chunks(IDS_PER_REQUEST_MAX) {
                 let body = json!({"ids": ids, "types": ["group"]});

@@ -142,6 +142,13 @@ impl IdentitySource for SamlConnector {
         self.settings.attributes.has_groups()
     }
 
+    fn fault(&self) -> Option<&'static str> {
+        self.settings.accepts_any_issuer().then_some(
+            "it would admit the users of every tenant that signs with these certificates: set \
+             ssoIssuer to the provider's entity ID",
+        )
+    }
+
     /// SAML cannot ask the provider, so the identity stays as it was until its session ends.
     async fn refresh(
         &self,

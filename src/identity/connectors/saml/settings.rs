@@ -94,7 +94,7 @@ impl Settings {
         let reader = MetadataReader { entity_id: entity_id.clone(), signers, allows_sha1 };
         let source = match (metadata_source(config, options, reader)?, keys) {
             (Some(source), None) => source,
-            (None, Some(keys)) if sso_url.is_some() => fixed_source(config, entity_id, keys),
+            (None, Some(keys)) if sso_url.is_some() => fixed_source(entity_id, keys),
             (Some(_), Some(_)) => {
                 return Err(invalid_setting(
                     "ca and caData cannot be combined with metadata, which has the signing \
@@ -134,6 +134,10 @@ impl Settings {
             return Err(invalid_setting(reason));
         }
         Ok(settings)
+    }
+
+    pub(super) fn accepts_any_issuer(&self) -> bool {
+        matches!(&self.source, ProviderSource::Fixed(provider) if provider.entity_id.is_none())
     }
 
     /// This server's name at the identity provider.
@@ -180,14 +184,7 @@ fn configured_keys(
     }
 }
 
-fn fixed_source(
-    config: &ConfigObject<'_>,
-    entity_id: String,
-    keys: Vec<SigningKey>,
-) -> ProviderSource {
-    if entity_id.is_empty() {
-        config.warn("without ssoIssuer, any issuer that signs with the certificate is accepted");
-    }
+fn fixed_source(entity_id: String, keys: Vec<SigningKey>) -> ProviderSource {
     ProviderSource::Fixed(Arc::new(Provider {
         entity_id: if entity_id.is_empty() { None } else { Some(entity_id) },
         endpoints: Vec::new(),

@@ -218,6 +218,9 @@ fn connectors_that_admit_strangers_have_a_fault() {
     ] {
         let faults = |mut config: Value| {
             config["clientID"] = json!("id");
+            if kind == "microsoft" {
+                config["groupNameFormat"] = json!("id");
+            }
             Connector::new(kind, &config, &OPTIONS).unwrap().faults().join("\n")
         };
         assert!(faults(json!({})).contains(&format!(": set {setting}")), "{kind}");

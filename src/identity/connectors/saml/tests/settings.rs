@@ -33,6 +33,7 @@ async fn a_configuration_of_dex_works_unchanged() {
     }));
     let fixture = Fixture::from_config(&config).unwrap();
     assert_eq!(fixture.connector.warnings(), [""; 0]);
+    assert_eq!(fixture.connector.faults(), [""; 0]);
     let sent = send(&fixture, LoginRequirements::default()).await;
     assert_eq!((sent.is_post, sent.url.as_str()), (true, "https://idp.example/dex"));
     assert!(sent.xml.contains("<saml:Issuer>urn:muster<"), "{}", sent.xml);
@@ -50,14 +51,13 @@ async fn a_configuration_of_dex_works_unchanged() {
 }
 
 #[tokio::test]
-async fn a_minimal_configuration_of_dex_has_no_groups_and_any_issuer() {
+async fn a_minimal_configuration_of_dex_has_no_groups_and_a_fault() {
     let fixture = Fixture::from_config(&dex(&json!({"filterGroups": false}))).unwrap();
     let warnings = fixture.connector.warnings().join("\n");
-    assert!(warnings.contains("without ssoIssuer") && !warnings.contains("filterGroups"));
+    assert!(!warnings.contains("filterGroups"));
+    assert!(fixture.connector.faults().concat().contains("set ssoIssuer"));
     let verified = fixture.verify(&signed(&with_groups())).await.unwrap();
     assert_eq!(verified.identity.groups, [""; 0]);
-    let other = response(&assertion()).replace("example:idp", "other");
-    fixture.assert_accepts(&IDP.sign(&other)).await;
 
     let moved = Fixture::from_config(&dex(&json!({"redirectURI": "https://old.example/callback"})));
     moved.unwrap().assert_rejects(&signed(&assertion()), &format!("but must be {CALLBACK}")).await;
