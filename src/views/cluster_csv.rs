@@ -8,6 +8,9 @@ use crate::fleet::{rfc3339, source_name, state_name};
 
 type Column = (&'static str, fn(&Cluster) -> String);
 
+/// Lists the keys of the region and of the labels whose values come only from the agent.
+pub const REPORTED_COLUMN: &str = "from_agent_ignored_by_policies";
+
 const COLUMNS: [Column; 20] = [
     ("id", |it| it.id.clone()),
     ("state", |it| state_name(it.state).to_owned()),
@@ -28,7 +31,7 @@ const COLUMNS: [Column; 20] = [
     ("muted", |it| it.muted.to_string()),
     ("reason", reason),
     ("managed", |it| it.managed.to_string()),
-    ("from_agent_ignored_by_policies", reported_keys),
+    (REPORTED_COLUMN, reported_keys),
 ];
 
 pub fn column_names() -> [&'static str; COLUMNS.len()] {

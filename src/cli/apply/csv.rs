@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use csv::ReaderBuilder;
-use muster_views::cluster_csv::column_names;
+use muster_views::cluster_csv::{REPORTED_COLUMN, column_names};
 use muster_views::label;
 
 use super::document::Document;
@@ -29,6 +29,8 @@ enum Column {
     /// Such as `team=data,env=test`.
     Labels,
     Label(String),
+    /// Such as `region,team`: the values that were only the agent's when the list was printed.
+    Reported,
     /// Without a title, or printed by `muster cluster list`.
     Unused,
     Unknown(String),
@@ -54,13 +56,14 @@ impl Column {
             "muted" => Column::Muted,
             "mute_reason" => Column::MuteReason,
             "labels" => Column::Labels,
+            REPORTED_COLUMN => Column::Reported,
             name if name.is_empty() || column_names().contains(&name) => Column::Unused,
             _ => Column::Unknown(title.to_owned()),
         }
     }
 
     fn is_attribute(&self) -> bool {
-        !matches!(self, Column::Id | Column::Unused | Column::Unknown(_))
+        !matches!(self, Column::Id | Column::Reported | Column::Unused | Column::Unknown(_))
     }
 
     fn read(&self, cell: &str, into: &mut Cluster) -> Result<(), EntryProblem> {
@@ -95,6 +98,9 @@ impl Column {
                 });
             }
             Column::Label(key) => set_label(key, value)?,
+            Column::Reported => {
+                into.reported = cell.split(',').map(|key| key.trim().to_owned()).collect();
+            }
             Column::Labels => {
                 for pair in label::split(cell).filter(|pair| *pair != NONE) {
                     let (key, value) = label::parse(pair)

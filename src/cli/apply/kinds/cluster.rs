@@ -6,7 +6,9 @@ use muster_log::{AgentReport, Label};
 use muster_proto::v1::{IntervalSource, ListRequest, SetAttributesRequest};
 use muster_state::fleet::attributes::check_report;
 use muster_state::limits;
+use muster_state::selector::REGION;
 use muster_views::cluster::Cluster as Registered;
+use muster_views::cluster_csv::REPORTED_COLUMN;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -40,6 +42,9 @@ pub(in crate::apply) struct Cluster {
     /// With `muted`: a reason for other operators. The muting has no end.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::apply) mute_reason: Option<String>,
+    /// Only from CSV: the keys of the region and of the labels whose values the agent has reported.
+    #[serde(skip)]
+    pub(in crate::apply) reported: Vec<String>,
 }
 
 /// What happens to the stored labels that the `labels` of an entry do not list.
@@ -88,6 +93,7 @@ impl Kind for Cluster {
             interval: Duration::from_message(interval),
             muted: if_set(is_muted),
             mute_reason: if is_muted { if_set(stored.mute_reason.clone()) } else { None },
+            reported: Vec::new(),
         }
     }
 
@@ -112,7 +118,8 @@ impl Kind for Cluster {
             old.mute_reason = Some(format!("(until {until})"));
         }
         let unlisted = if context.prunes { UnlistedLabels::Remove } else { UnlistedLabels::Keep };
-        let new = self.merged(&old, unlisted);
+        let own = self.without_reported(stored)?;
+        let new = own.merged(&old, unlisted);
 
         if new.labels.as_ref().is_some_and(|labels| labels.len() > limits::LABELS_MAX) {
             let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
@@ -124,7 +131,7 @@ impl Kind for Cluster {
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
 
         let notes = adoption_notes(stored, &request);
-        let prunes = new != self.merged(&old, UnlistedLabels::Keep);
+        let prunes = new != own.merged(&old, UnlistedLabels::Keep);
         let change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
         Ok(Outcome::Change(Change { notes, prunes, ..change }))
     }
@@ -172,6 +179,26 @@ impl Kind for Cluster {
 }
 
 impl Cluster {
+    /// Leaves out the values that a list has copied from the agent, because policies would match them.
+    fn without_reported(&self, stored: &Registered) -> Result<Cluster, EntryProblem> {
+        let mut own = self.clone();
+        for key in &self.reported {
+            if key == REGION {
+                check_unchanged(key, self.region.as_ref(), Some(&stored.region))?;
+                if stored.region_reported {
+                    own.region = None;
+                }
+            } else if let Some(labels) = &mut own.labels {
+                let given = labels.get(key).and_then(Option::as_ref);
+                check_unchanged(key, given, stored.labels.get(key))?;
+                if stored.reported_labels.contains(key) {
+                    labels.remove(key);
+                }
+            }
+        }
+        Ok(own)
+    }
+
     /// The attributes after the change, in the form of an export.
     fn merged(&self, old: &Cluster, unlisted: UnlistedLabels) -> Cluster {
         let keeps_others = unlisted == UnlistedLabels::Keep || self.labels.is_none();
@@ -190,6 +217,7 @@ impl Cluster {
             interval: self.interval.or(old.interval).and_then(if_set),
             muted: muting.muted.and_then(if_set),
             mute_reason: muting.mute_reason.clone().and_then(if_set),
+            reported: Vec::new(),
         }
     }
 
@@ -219,6 +247,22 @@ impl Cluster {
             ..SetAttributesRequest::default()
         }
     }
+}
+
+/// An edit of a reported value looks the same as a value that the agent has withdrawn since the list.
+fn check_unchanged(
+    key: &str,
+    given: Option<&String>,
+    stored: Option<&String>,
+) -> Result<(), EntryProblem> {
+    if given.is_none_or(String::is_empty) || given == stored {
+        return Ok(());
+    }
+    let text = format!(
+        "{key} is marked as the agent's, but the cluster has another value: to set it yourself, \
+         remove {key} from the column {REPORTED_COLUMN}"
+    );
+    Err(EntryProblem::new("", text))
 }
 
 /// Names the labels that the request sets to the value which the agent has reported.

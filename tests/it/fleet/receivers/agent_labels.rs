@@ -41,7 +41,20 @@ async fn labels_of_an_agent_are_marked_in_messages_incidents_and_csv() {
         &address,
     ]);
     assert!(ran.code == 0 && ran.err.contains("the label rack stays"), "{ran:?}");
-    assert!(group.ok("cluster list -o csv").contains(r#","region,rack""#));
+    let list = group.ok("cluster list -o csv");
+    assert!(list.contains(r#","region,rack""#));
+
+    // Applying the list adopts only the values that are no longer marked as the agent's.
+    let diff = |list: &str| {
+        group.cli.run_with(&["diff", "--prune", "-f", "-", "--address", &address], list)
+    };
+    let unchanged = diff(&list);
+    assert_eq!(unchanged.code, 0, "{unchanged:?}");
+    let edited = list.replace("rack=7", "rack=8");
+    let refused = diff(&edited);
+    assert!(refused.err.contains("remove rack from the column"), "{refused:?}");
+    let adopted = diff(&edited.replace("region,rack", "region"));
+    assert!(adopted.out.contains("+ labels.rack: 8"), "{adopted:?}");
 
     let flags = "--min-severity critical -l team";
     let (chat, hook) =
