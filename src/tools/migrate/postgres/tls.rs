@@ -1,8 +1,10 @@
 //! TLS for PostgreSQL, by libpq's parameters and its files in `~/.postgresql`.
 //!
-//! Stricter than libpq: a file that a parameter names must exist, a failed certificate check never falls
-//! back to plaintext, and an `sslmode` that requires TLS fails on a Unix socket.
+//! Stricter than libpq: another host must have a valid certificate by default, a file that a parameter
+//! names must exist, a failed certificate check never falls back to plaintext, and an `sslmode` that
+//! requires TLS fails on a Unix socket.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -86,7 +88,7 @@ impl Tls {
         if mode.starts_with("verify") && verifier.checks.is_empty() {
             return Err(SettingError(format!(
                 "sslmode={mode} needs CA certificates: set sslrootcert to a file or to system, or \
-                 use {CA_FLAG}"
+                 use {CA_FLAG}; only for a server without TLS, set sslmode=disable"
             )));
         }
 
@@ -172,8 +174,20 @@ fn ssl_mode(parameters: &Parameters) -> Result<&str, SettingError> {
         }
         (_, Some(mode)) => Ok(mode),
         (Some(_), None) => Ok("require"),
-        (None, None) => Ok("prefer"),
+        (None, None) if is_local(parameters) => Ok("prefer"),
+        // The databases have all secrets of the server.
+        (None, None) => Ok("verify-full"),
     }
+}
+
+/// Whether each host is a Unix socket or on loopback, as with a port forward.
+fn is_local(parameters: &Parameters) -> bool {
+    let hosts = parameters.text("hostaddr").or_else(|| parameters.text("host"));
+    hosts.unwrap_or_default().split(',').all(|host| {
+        host.starts_with('/')
+            || host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    })
 }
 
 /// There are no checks without CA certificates.
@@ -298,5 +312,28 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.crypto.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn only_this_host_may_answer_in_plaintext_by_default() {
+        for (connection, expected) in [
+            ("postgres://localhost", "prefer"),
+            ("host=/run/postgresql,::1", "prefer"),
+            ("host=db.example hostaddr=127.0.0.1", "prefer"),
+            ("postgres://db.example", "verify-full"),
+            ("host=localhost,db.example", "verify-full"),
+            ("host=localhost hostaddr=192.0.2.1", "verify-full"),
+            ("host=db.example sslmode=disable", "disable"),
+        ] {
+            let parameters = Parameters::read(connection, &BTreeMap::new(), None).unwrap();
+            assert_eq!(ssl_mode(&parameters).unwrap(), expected, "{connection}");
+        }
     }
 }
