@@ -7,10 +7,6 @@ use muster_proto::v1::{DiagnosticsRequest, StatusRequest};
 
 use super::step::Step;
 
-/// Variables that a replica applies at each start, with what they delete then.
-const APPLIED_AT_START: [(&str, &str); 2] =
-    [("AUTH_ROOT_TOKEN", "other root tokens"), ("AUTH_CLUSTER_RBAC", "other role bindings")];
-
 /// The settings of the replica that gets the requests. The default value stands for unknown
 /// settings, and accepts everything.
 #[derive(Debug, Default)]
@@ -37,7 +33,7 @@ impl GroupSettings {
         })
     }
 
-    /// Why the group would reject a valid step, with the remedy.
+    /// Why the group would reject or undo a valid step, with the remedy.
     pub(super) fn refusal(&self, step: &Step) -> Option<&'static str> {
         if is_mock(step) && self.has_line("allow-mock-connectors = true") == Some(false) {
             Some("it is only for tests, and the group allows no mock connectors")
@@ -45,6 +41,8 @@ impl GroupSettings {
             Some("the group takes its connectors from IDP_CONNECTORS: add it there")
         } else if matches!(step, Step::Provider(_)) && self.has_variable("IDP_CONFIG") {
             Some("the group takes it from IDP_CONFIG: set it there")
+        } else if matches!(step, Step::Roles { .. }) && self.has_variable("AUTH_CLUSTER_RBAC") {
+            Some("the group takes its role bindings from AUTH_CLUSTER_RBAC: add it there")
         } else if self.lacks_data_key && has_encrypted_secret(step) {
             Some("the group has no data key: set --data-key-file, and import again")
         } else {
@@ -52,9 +50,10 @@ impl GroupSettings {
         }
     }
 
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        let set = APPLIED_AT_START.into_iter().filter(move |(name, _)| self.has_variable(name));
-        set.map(|(name, what)| format!("the group has {name}, so its next start deletes {what}"))
+    /// The root token is not refused, because the variable may have the imported one already.
+    pub(super) fn note(&self) -> Option<String> {
+        let note = "the group has AUTH_ROOT_TOKEN, so its next start deletes other root tokens";
+        self.has_variable("AUTH_ROOT_TOKEN").then(|| note.to_owned())
     }
 
     fn has_variable(&self, name: &str) -> bool {
@@ -74,4 +73,20 @@ pub(super) fn is_mock(step: &Step) -> bool {
 fn has_encrypted_secret(step: &Step) -> bool {
     matches!(step, Step::Client(_) | Step::Connector(_))
         || matches!(step, Step::Login(login) if !login.client_secret.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_role_binding_that_the_next_start_would_delete_is_refused() {
+        let roles = vec!["clusterAdmin".to_owned()];
+        let step = Step::Roles { principal: "group:operators".to_owned(), roles };
+        let printed = "# AUTH_CLUSTER_RBAC is set in the environment\n".to_owned();
+        let settings = GroupSettings { printed, lacks_data_key: false };
+
+        assert!(settings.refusal(&step).unwrap().contains("AUTH_CLUSTER_RBAC: add it there"));
+        assert_eq!(GroupSettings::default().refusal(&step), None);
+    }
 }

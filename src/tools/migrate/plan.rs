@@ -120,7 +120,7 @@ impl Planner {
         let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
         let builder = builder.map_err(essential("data key"))?;
 
-        let notes = settings.notes().collect();
+        let notes = settings.note().into_iter().collect();
         let plan = Plan { omissions, notes, ..Plan::default() };
         Ok(Planner { builder, group, settings, plan })
     }
