@@ -20,6 +20,10 @@ test -s root-token || kubectl get secret \"${secret:-pachyderm-auth}\" --ignore-
 test -s root-token || echo 'No root token was found. Check the namespace. Only for a cluster without auth, run: openssl rand -hex 32 > root-token'
 test -s console-secret || openssl rand -hex 32 | tr -d '\\n' > console-secret";
 
+/// Console 2.7 mounts `tls.crt` of this Secret. Without a key, pachd ignores that file.
+const STORE_CA: &str =
+    "kubectl create secret generic muster-ca --from-file=ca.crt --from-file=tls.crt=ca.crt";
+
 /// The ID of the OIDC client of a cluster's Console.
 pub fn console_client(cluster: &str) -> String {
     format!("{cluster}-console")
@@ -45,57 +49,64 @@ pub struct Step {
 }
 
 impl AgentSetup<'_> {
-    /// The steps expect the token in the file `enrollment-token`.
+    /// The steps expect the token in the file `enrollment-token`. Those up to 5 are the common case,
+    /// and the explanations refer to each other by number.
     pub fn steps(&self) -> Vec<Step> {
-        let mut steps = vec![Step {
-            explanation: "Work in a separate directory for each cluster, with `kubectl` set to \
-                          pachd's namespace. Save the cluster's root token, and generate a secret \
-                          for Pachyderm's Console. If you activated auth with `pachctl`, first \
-                          write the token into the file `root-token` yourself. Keep that file, \
-                          because the values below delete the Secret `pachyderm-auth`:",
-            to_paste: SAVE_SECRETS.to_owned(),
-        }];
-        if self.has_private_ca {
-            steps.push(Step {
-                explanation: "Save Muster's CA certificate as `ca.crt`, and give it to pachd with this \
-                          command. If pachd already has a TLS Secret, add `ca.crt` to that one \
-                          instead, and use its name in the values below. If Pachyderm's proxy has \
-                          a TLS Secret, also append the certificate to its `tls.crt`:",
-                // Console 2.7 mounts `tls.crt` of this Secret. Without a key, pachd ignores that file.
-                to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt --from-file=tls.crt=ca.crt".to_owned(),
-            });
-        }
         let [secret, install] = self.kubernetes_commands();
-        steps.push(Step { explanation: "Store the secrets:", to_paste: secret });
+        vec![
+            Step {
+                explanation: "Work in a separate directory for each cluster, with `kubectl` set \
+                              to pachd's namespace. Save the cluster's root token, and generate \
+                              a secret for Pachyderm's Console. If you activated auth with \
+                              `pachctl`, first write the token into the file `root-token` \
+                              yourself. Keep that file, because the values below delete the \
+                              Secret `pachyderm-auth`:",
+                to_paste: SAVE_SECRETS.to_owned(),
+            },
+            self.storing_step(secret),
+            Step {
+                explanation: "Upgrade Pachyderm's chart with these values in addition to yours. \
+                              With an external Postgres, take step 6 first. `CLUSTER_URL` is \
+                              where users reach the cluster, such as \
+                              `https://pachyderm.example`:",
+                to_paste: self.pachyderm_values(),
+            },
+            Step {
+                explanation: "Install the agent, which enrolls the cluster. `IMAGE` is your \
+                              image of Muster. Outside of Muster's repository, give the path of \
+                              the release's chart instead. If the cluster's users sign in \
+                              through another provider, add `--set \
+                              enrollment.replaceLogin=true`:",
+                to_paste: install,
+            },
+            Step {
+                explanation: "Only with an external Postgres: create the database `dex` before \
+                              step 4, or pachd does not start. Members of an enterprise server \
+                              often lack it. Run this as the administrator of Postgres, with \
+                              pachd's user as `PACHD_USER`:",
+                to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
+            },
+            Step {
+                explanation: "Only without Kubernetes: run this command instead of step 5. Add \
+                              `--replace-login` if users sign in through another provider, and \
+                              `--console-secret-file console-secret` for Pachyderm's Console:",
+                to_paste: self.agent_command(),
+            },
+        ]
+    }
 
-        steps.push(Step {
-            explanation: "Skip this step unless Pachyderm uses an external Postgres. That needs a \
-                          database named `dex`, or pachd does not start with the values below. \
-                          Members of an enterprise server often lack it. Run this as the \
-                          administrator of Postgres, with pachd's user as `PACHD_USER`:",
-            to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
-        });
-        steps.push(Step {
-            explanation: "Upgrade Pachyderm's chart with these values in addition to yours. \
-                          `CLUSTER_URL` is where users reach the cluster, such as \
-                          `https://pachyderm.example`:",
-            to_paste: self.pachyderm_values(),
-        });
-
-        steps.push(Step {
-            explanation: "Install the agent. `IMAGE` is your image of Muster. Outside of Muster's \
-                          repository, give the path of the release's chart instead. If the \
-                          cluster's users sign in through another provider, add `--set \
-                          enrollment.replaceLogin=true`:",
-            to_paste: install,
-        });
-        steps.push(Step {
-            explanation: "Without Kubernetes, run this command instead of the previous one. Add \
-                          `--replace-login` if users sign in through another provider, and \
-                          `--console-secret-file console-secret` for Pachyderm's Console:",
-            to_paste: self.agent_command(),
-        });
-        steps
+    fn storing_step(&self, secret: String) -> Step {
+        if !self.has_private_ca {
+            return Step { explanation: "Store the secrets:", to_paste: secret };
+        }
+        Step {
+            explanation: "Save Muster's CA certificate as `ca.crt`, and store it with the \
+                          secrets. If pachd already has a TLS Secret, add `ca.crt` to that one \
+                          instead of creating `muster-ca`, and use its name in the values below. \
+                          If Pachyderm's proxy has a TLS Secret, also append the certificate to \
+                          its `tls.crt`:",
+            to_paste: format!("{secret}\n{STORE_CA}"),
+        }
     }
 
     /// All steps for a terminal. The explanations have no backticks, which a shell could execute.
@@ -215,16 +226,21 @@ mod tests {
 
     #[test]
     fn the_steps_are_numbered_without_gaps_and_start_with_the_common_case() {
-        for (has_private_ca, count) in [(false, 7), (true, 8)] {
+        for has_private_ca in [false, true] {
             let setup = AgentSetup { cluster: "a", server: "m:443", issuer: "", has_private_ca };
             let text = setup.steps_text();
 
             let headings: Vec<&str> = text.lines().filter(|it| it.starts_with("# ")).collect();
-            assert_eq!(headings.len(), count, "{text}");
+            assert_eq!(headings.len(), 7, "{text}");
             for (number, heading) in (1_usize..).zip(headings) {
                 assert!(heading.starts_with(&format!("# {number}. ")), "{text}");
             }
             assert!(text.contains("# 2. Work in a separate directory"), "{text}");
+            for start in ["4. Upgrade", "5. Install", "6. Only with an external", "7. Only without"]
+            {
+                assert!(text.contains(&format!("# {start}")), "{text}");
+            }
+            assert_eq!(text.contains(STORE_CA), has_private_ca, "{text}");
             assert!(!text.contains('`'), "{text}");
         }
     }
