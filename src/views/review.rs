@@ -52,7 +52,6 @@ pub fn gap_name(gap: &AccessGap) -> &'static str {
     match gap.kind() {
         AccessGapKind::Unspecified => "unknown",
         AccessGapKind::Unmanaged => "unmanaged",
-        AccessGapKind::OldAgent => "old-agent",
         AccessGapKind::Stale => "stale",
         AccessGapKind::Pending => "pending",
         AccessGapKind::Partial => "partial",

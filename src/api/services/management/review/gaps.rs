@@ -54,7 +54,7 @@ pub(super) fn outdated_report(view: &View<'_>, id: &str) -> Option<(Kind, String
         return Some((Kind::Stale, failure.to_owned()));
     }
     let Some(reading) = reading(view, id) else {
-        return Some((Kind::OldAgent, OLD_AGENT.to_owned()));
+        return Some((Kind::Stale, OLD_AGENT.to_owned()));
     };
     if !reading.problem.is_empty() {
         return Some((Kind::Stale, reading.problem.clone()));
@@ -75,7 +75,7 @@ pub(super) fn incomplete_report(facts: &AccessFacts) -> Option<(Kind, String)> {
         return Some((Kind::Partial, omission.clone()));
     }
     if !has_exact_groups {
-        return Some((Kind::OldAgent, OLD_AGENT.to_owned()));
+        return Some((Kind::Stale, OLD_AGENT.to_owned()));
     }
     None
 }
