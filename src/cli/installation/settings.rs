@@ -95,6 +95,9 @@ impl SharedSettings<'_> {
         out.file("peer-cert", "peer.crt");
         out.file("peer-key", "peer.key");
 
+        out.paragraph("A voter that the quorum needs keeps serving for this long after SIGTERM.");
+        out.set("shutdown-wait", "2m");
+
         out.paragraph("The leader writes encrypted backups.");
         out.set("backup-to", self.backup_to);
         out.set("backup-schedule", "@hourly");

@@ -38,6 +38,8 @@ fn a_single_server_is_complete_and_no_bundle_damages_it() {
     let url = format!("https://localhost:{}", ports::free());
     cli.ok(&["init", "--url", &url]);
     assert!(cli.fails(&["init", "--url", &url]).contains("never overwritten"));
+    let settings = fs::read_to_string(cli.home().join("installation/server/muster.toml")).unwrap();
+    assert!(settings.contains("shutdown-wait = \"2m\""), "{settings}");
     let mut server = serve(&cli);
     assert!(cli.ok(&["whoami"]).contains("pach:root"));
     assert!(cli.ok(&["idp", "get-config"]).contains(&format!("{url}/dex")));
