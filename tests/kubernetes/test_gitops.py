@@ -179,19 +179,23 @@ def test_gateway():
         ("v1", "TLSRoute", "enterprise.example", "internal"): {"": 31650},
     }
     (parent,) = rendered("company")["HTTPRoute/muster"]["spec"]["parentRefs"]
-    assert parent == {"group": GATEWAY, "kind": "Gateway", "name": "public", "namespace": "gateways"}
+    given = {"name": "public", "namespace": "gateways", "sectionName": "https"}
+    assert parent == {"group": GATEWAY, "kind": "Gateway"} | given
     assert routes(render(VALUES["company"] | {"sideBySide": True})) == {}
 
     values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a"}], "grpc": {"host": "b.example"}}}
     older = render(values, flags=["--api-versions", f"{GATEWAY}/v1,{GATEWAY}/v1alpha2"])
     assert routes(older) == {("v1alpha2", "TLSRoute", "b.example", "a"): {"": 31650}}
     licensed = {"license": {"key": {"existingSecret": "license"}}}
+    with pytest.raises(RenderError, match="plaintext listeners"):
+        render(values | licensed | {"tls": {"enabled": False}})
+    values["gateway"]["parentRefs"] = [{"name": "a", "port": 443}]
     plaintext = render(values | licensed | {"tls": {"enabled": False}})
     assert routes(plaintext) == {("v1", "GRPCRoute", "b.example", "a"): {"": 31650}}
     assert plaintext["Service/pach-enterprise"]["spec"]["ports"][0]["appProtocol"] == "kubernetes.io/h2c"
 
-    values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a"}]}, "identity": {"host": "b.example"}}
-    values |= licensed
+    values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a", "sectionName": "https"}]}}
+    values |= licensed | {"identity": {"host": "b.example"}}
     shared = render(values | {"sharedPort": {"enabled": True}})
     assert routes(shared) == {("v1", "HTTPRoute", "b.example", "a"): {"/": 80}}
     assert shared["HTTPRoute/muster"]["spec"]["rules"][0]["backendRefs"][0]["name"] == "pachyderm-proxy"

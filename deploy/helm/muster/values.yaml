@@ -154,7 +154,7 @@ ingress:
 # Routes for the Gateway API. With `helm template`, add --api-versions gateway.networking.k8s.io/v1.
 gateway:
   enabled: false
-  # Required: the Gateways, each with a name, and optionally a namespace and a sectionName.
+  # Required: the Gateways, each with a name, the sectionName or port of its HTTPS listener, and optionally a namespace.
   parentRefs: []
   annotations: {}
   # With sharedPort, one route serves everything at identity.host. Otherwise an HTTPRoute serves the logins there; these

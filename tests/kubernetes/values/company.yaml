@@ -26,7 +26,7 @@ tls: {plaintextLogin: true}
 identity: {host: "login.example:8443", https: true}
 gateway:
   enabled: true
-  parentRefs: [{name: public, namespace: gateways}]
+  parentRefs: [{name: public, namespace: gateways, sectionName: https}]
   annotations: {dns.example/ttl: "60"}
   webConsole: true
   jsonAPI: true

@@ -39,6 +39,9 @@ spec:
   {{- /* With the defaults of the API, here and below, which Argo CD would otherwise show as differences. */}}
   parentRefs:
     {{- range .parentRefs | default $gateway.parentRefs }}
+    {{- if not (or .sectionName .port (eq $route.kind "TLSRoute")) }}
+      {{- fail (printf "the Gateway %s would also serve Muster on its plaintext listeners: name its HTTPS listener with sectionName or port in parentRefs" .name) }}
+    {{- end }}
     - {{ mergeOverwrite (dict "group" "gateway.networking.k8s.io" "kind" "Gateway") . | toJson }}
     {{- end }}
   hostnames: [{{ quote .host }}]
