@@ -18,6 +18,7 @@ pub(crate) mod failures;
 mod license_delivery;
 pub mod locks;
 pub mod policies;
+mod policy_index;
 mod records;
 pub mod reports;
 pub mod restores;

@@ -17,6 +17,7 @@ use muster_types::v1;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use super::policy_index::PolicyIndex;
 use super::{ADMINISTRATOR, AgentHandler, Management, require_management, sorted_distinct};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
@@ -38,6 +39,7 @@ use crate::{LogTime, State, limits, owner, versions};
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     by_name: OrdMap<String, Arc<Policy>>,
+    index: PolicyIndex,
 }
 
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub struct Policy {
     pub definition: AccessPolicy,
     pub updated_by: String,
     pub updated: LogTime,
-    selector: KeyedSelector,
+    pub(super) selector: KeyedSelector,
     /// The digest of [`Policy::for_agents`], from which `version` is computed.
     digest: Digest,
 }
@@ -245,7 +247,18 @@ impl Policies {
 
     /// The policies that select a cluster, ordered by name.
     pub fn of(&self, id: &str, cluster: &Cluster) -> Vec<&Policy> {
-        self.iter().filter(|policy| policy.selects(id, cluster)).collect()
+        if cluster.enterprise_server {
+            return Vec::new();
+        }
+        self.matching(id, cluster.attributes.as_deref())
+    }
+
+    fn matching(&self, id: &str, attributes: Option<&Attributes>) -> Vec<&Policy> {
+        let mut policies =
+            self.index.candidates(labels(attributes).chain([(selector::CLUSTER_ID, id)]));
+        policies.retain(|policy| policy.matches(id, attributes));
+        policies.sort_by_key(|policy| &policy.definition.name);
+        policies
     }
 
     /// Whether this change of attributes changes the set of policies that select a cluster.
@@ -268,14 +281,24 @@ impl Policies {
     }
 
     pub(super) fn set(&mut self, policy: Policy) {
-        self.by_name.insert(policy.definition.name.clone(), Arc::new(policy));
+        self.remove(&policy.definition.name);
+        let policy = Arc::new(policy);
+        self.index.insert(&policy);
+        self.by_name.insert(policy.definition.name.clone(), policy);
+    }
+
+    /// Returns whether the policy existed.
+    fn remove(&mut self, name: &str) -> bool {
+        let Some(policy) = self.by_name.remove(name) else { return false };
+        self.index.remove(&policy);
+        true
     }
 }
 
 impl AgentHandler<'_> {
     /// Returns whether the policy existed. The caller publishes the change.
     fn remove_policy(&mut self, name: &str, caller: &Principal) -> bool {
-        let existed = self.management.policies.by_name.remove(name).is_some();
+        let existed = self.management.policies.remove(name);
         if existed {
             self.events.record_change(self.entry, FleetEventKind::PolicyRemoved, name, caller);
         }
@@ -449,5 +472,58 @@ impl Management {
             auth.require_if_on(caller, &[Permission::ClusterModifyBindings])?;
         }
         Ok(selection_differs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(name: usize, selector: &str) -> Policy {
+        Policy {
+            definition: AccessPolicy { name: name.to_string(), ..AccessPolicy::default() },
+            updated_by: String::new(),
+            updated: LogTime::NEVER,
+            selector: KeyedSelector::new(Selector::parse(selector).unwrap()),
+            digest: Digest::default(),
+        }
+    }
+
+    fn names<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> Vec<&'a str> {
+        policies.into_iter().map(|it| it.definition.name.as_str()).collect()
+    }
+
+    #[test]
+    fn the_index_finds_the_same_policies_as_matching_all() {
+        let terms =
+            ["", "a", "!a", "a=1", "a!=1", "a in (1,2)", "a=", "region=eu", "cluster:id=lab"];
+        let selectors = terms.iter().flat_map(|one| terms.map(|other| format!("{one},{other}")));
+        let mut policies = Policies::default();
+        for (number, selector) in selectors.enumerate() {
+            // A replaced or removed policy leaves nothing behind.
+            policies.set(policy(number, terms[number % terms.len()]));
+            policies.set(policy(number, &selector));
+            policies.set(policy(usize::MAX, &selector));
+            assert!(policies.remove(&usize::MAX.to_string()));
+        }
+
+        let mut all_attributes = vec![None];
+        for region in ["", "eu"] {
+            for value in [None, Some(""), Some("1"), Some("2"), Some("9")] {
+                let labels = value.iter().map(|it| ("a".to_owned(), (*it).to_owned())).collect();
+                let region = region.into();
+                all_attributes.push(Some(Attributes { region, labels, ..Attributes::default() }));
+            }
+        }
+        for attributes in all_attributes.iter().map(Option::as_ref) {
+            for id in ["lab", "web"] {
+                let expected = names(policies.iter().filter(|it| it.matches(id, attributes)));
+                assert_eq!(
+                    names(policies.matching(id, attributes)),
+                    expected,
+                    "{id} {attributes:?}"
+                );
+            }
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::selector::{Condition, Requirement, Selector};
+use crate::selector::{Condition, Requirement, Selector, is_reserved};
 
 #[derive(Debug)]
 pub(crate) struct KeyedSelector {
@@ -45,6 +45,15 @@ impl KeyedSelector {
 
     pub(crate) fn names(&self, key: &str) -> bool {
         self.rules.contains_key(key)
+    }
+
+    /// A key that every matching cluster has, with the values that it can have. A region or a tier is
+    /// the last choice, because many clusters share it.
+    pub(crate) fn required_label(&self) -> Option<(&str, &BTreeSet<String>)> {
+        let required = self.rules.iter().filter(|(_, rule)| rule.is_required);
+        let listed =
+            required.filter_map(|(key, rule)| Some((key.as_str(), rule.allowed.as_ref()?)));
+        listed.min_by_key(|(key, _)| is_reserved(key))
     }
 
     /// Each key must occur only once in `labels`.
