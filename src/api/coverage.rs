@@ -1,5 +1,7 @@
 //! Who is told if a cluster fails, and the gaps that leave a cluster without its pages or its policies.
 
+use std::collections::BTreeSet;
+
 use muster_log::{ReceiverRecord, Severity};
 use muster_proto::v1::{Effect, EffectKind};
 use muster_state::State;
@@ -59,11 +61,25 @@ pub(crate) fn receiver_gaps(state: &State, receiver: &ReceiverRecord) -> Vec<Str
     gaps
 }
 
-pub(crate) fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
+fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
+    let has_clusters = clusters(state).any(|(id, cluster)| policy.selects(id, cluster));
+    gaps_of_selector(state, policy, has_clusters)
+}
+
+/// The gaps of each policy. The fleet is read once, and not once for each.
+pub(crate) fn gaps_by_policy(state: &State) -> impl Iterator<Item = Vec<String>> {
+    let policies = state.management().policies();
+    let selecting = clusters(state).flat_map(|(id, cluster)| policies.of(id, cluster));
+    let used: BTreeSet<&String> = selecting.map(|policy| &policy.definition.name).collect();
+    policies.iter().map(move |it| gaps_of_selector(state, it, used.contains(&it.definition.name)))
+}
+
+/// The gaps of a policy, for a caller who knows whether it selects a cluster.
+pub(crate) fn gaps_of_selector(state: &State, policy: &Policy, has_clusters: bool) -> Vec<String> {
     let subject = format!("the policy {}", policy.definition.name);
     let selector = &policy.definition.selector;
     let mut gaps = unknown_ids(state, &subject, selector);
-    if !selector.is_empty() && !clusters(state).any(|(id, cluster)| policy.selects(id, cluster)) {
+    if !selector.is_empty() && !has_clusters {
         gaps.push(no_match(&subject, selector, &[]));
     }
     gaps
@@ -104,8 +120,7 @@ fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {
 
 pub(crate) fn all_gaps(state: &State) -> impl Iterator<Item = String> {
     let of_receivers = state.receivers().iter().flat_map(|it| receiver_gaps(state, it));
-    let of_policies = state.management().policies().iter().flat_map(|it| policy_gaps(state, it));
-    of_receivers.chain(of_policies)
+    of_receivers.chain(gaps_by_policy(state).flatten())
 }
 
 /// The gaps of everything that a change with these `effects` touches, and the restrictions that it drops.

@@ -85,9 +85,8 @@ pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let receivers = state.receivers().iter();
     let of_receivers = receivers
         .filter_map(|it| finding(coverage::receiver_gaps(state, it), "muster receiver list"));
-    let policies = state.management().policies().iter();
     let of_policies =
-        policies.filter_map(|it| finding(coverage::policy_gaps(state, it), "muster policy list"));
+        coverage::gaps_by_policy(state).filter_map(|gaps| finding(gaps, "muster policy list"));
     let judge = Judge::new(state);
     let name_finding = |gap: &str, command: &str| {
         advice(

@@ -18,7 +18,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::coverage::{added_principals, policy_gaps, principal_gaps};
+use crate::coverage::{added_principals, gaps_of_selector, principal_gaps};
 use crate::dry_run::DryRun;
 use crate::principals::Judge;
 use crate::repetition;
@@ -186,18 +186,13 @@ pub(super) fn list(
         return Err(CallError::Rejected(policy_unknown(&request.name)).into());
     }
 
-    let judge = Judge::new(view.state);
     let sample = || (!request.definitions_only).then(ClusterSample::default);
     let status = |policy: &Policy| PolicyStatus {
         policy: Some(policy.message()),
         version: versions::of(&policy.definition),
         updated_by: policy.updated_by.clone(),
         updated_at: policy.updated.to_proto(),
-        warnings: if request.definitions_only {
-            Vec::new()
-        } else {
-            [policy_gaps(view.state, policy), principal_gaps(&judge, policy)].concat()
-        },
+        warnings: Vec::new(),
         clusters: sample(),
         pending: sample(),
         drifted: sample(),
@@ -206,8 +201,11 @@ pub(super) fn list(
         all.iter().filter(|it| request.name.is_empty() || it.definition.name == request.name);
     let mut statuses: BTreeMap<&str, PolicyStatus> =
         wanted.map(|it| (it.definition.name.as_str(), status(it))).collect();
-    let newer_state =
-        if request.definitions_only { None } else { Some(add_clusters(view, &mut statuses)) };
+    let mut newer_state = None;
+    if !request.definitions_only {
+        newer_state = Some(add_clusters(view, &mut statuses));
+        add_warnings(view.state, &mut statuses);
+    }
 
     let policies = statuses.into_values().collect();
     let restore = view.state.management().unconfirmed_restore();
@@ -230,9 +228,15 @@ fn add_clusters(view: &View<'_>, statuses: &mut BTreeMap<&str, PolicyStatus>) ->
             view.add_to(&mut newer_state, id);
         }
 
+        let mut selecting = view.state.management().policies().of(id, cluster);
+        selecting.retain(|policy| statuses.contains_key(policy.definition.name.as_str()));
+        if selecting.is_empty() {
+            continue;
+        }
+
         let conditions = view.state.agents().conditions(id, view.now);
         let is_pending = conditions.is_some_and(|conditions| !conditions.are_policies_applied());
-        for policy in view.state.management().policies().of(id, cluster) {
+        for policy in selecting {
             let name = policy.definition.name.as_str();
             let Some(status) = statuses.get_mut(name) else { continue };
             view.add_to(status.clusters.get_or_insert_default(), id);
@@ -245,4 +249,15 @@ fn add_clusters(view: &View<'_>, statuses: &mut BTreeMap<&str, PolicyStatus>) ->
         }
     }
     newer_state
+}
+
+/// The statuses must have their clusters.
+fn add_warnings(state: &State, statuses: &mut BTreeMap<&str, PolicyStatus>) {
+    let judge = Judge::new(state);
+    for (name, status) in statuses {
+        let Some(policy) = state.management().policies().get(name) else { continue };
+        let has_clusters = status.clusters.as_ref().is_some_and(|it| it.total > 0);
+        status.warnings = gaps_of_selector(state, policy, has_clusters);
+        status.warnings.extend(principal_gaps(&judge, policy));
+    }
 }
