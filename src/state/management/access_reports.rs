@@ -4,6 +4,7 @@
 //! previous report. The parts stay encoded, because no rule reads them and that form is the
 //! smallest.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
@@ -38,6 +39,8 @@ pub struct AccessReport {
     parts: Vec<Arc<AccessPart>>,
     /// Derived from the parts when the first user asks, and shared by all copies of the state.
     index: Arc<OnceLock<AccessIndex>>,
+    /// Derived and shared like the index.
+    completeness: Arc<OnceLock<AccessFacts>>,
 }
 
 impl AccessReport {
@@ -76,13 +79,28 @@ impl AccessReport {
     /// The report as if the cluster had only these principals. The cost depends only on their
     /// bindings.
     pub fn facts_of<'a>(&self, principals: impl IntoIterator<Item = &'a str>) -> AccessFacts {
-        self.index.get_or_init(|| AccessIndex::new(self.facts())).facts_of(principals)
+        self.index().facts_of(principals)
     }
 
-    /// The outline of the last part, which has `omission` and `has_exact_groups` of the whole report.
-    pub fn last_part(&self) -> AccessFacts {
-        let last = self.parts.last().map(|part| Outline::decode(part.facts.clone()));
-        last.and_then(Result::ok).unwrap_or_default().into()
+    /// What the report has about the principals with these case-folded names, in any spelling: they
+    /// themselves as members, and the bindings of them, of their groups and of further `groups`.
+    /// The bindings keep their order, and all robots are included.
+    pub fn excerpt(&self, folded: &BTreeSet<String>, groups: &[String]) -> AccessFacts {
+        self.index().excerpt(folded, groups)
+    }
+
+    fn index(&self) -> &AccessIndex {
+        self.index.get_or_init(|| AccessIndex::new(self.facts()))
+    }
+
+    /// Only `omission` and `has_exact_groups`, which the last part has for the whole report.
+    pub fn completeness(&self) -> &AccessFacts {
+        self.completeness.get_or_init(|| {
+            let last = self.parts.last().map(|part| Outline::decode(part.facts.clone()));
+            let AccessFacts { omission, has_exact_groups, .. } =
+                AccessFacts::from(last.and_then(Result::ok).unwrap_or_default());
+            AccessFacts { omission, has_exact_groups, ..AccessFacts::default() }
+        })
     }
 
     fn bytes(&self) -> usize {
@@ -112,6 +130,7 @@ impl AccessReports {
         let is_last = part.is_last;
         report.parts.push(Arc::new(part));
         report.index = Arc::default();
+        report.completeness = Arc::default();
 
         if is_last {
             self.incoming.remove(&cluster);

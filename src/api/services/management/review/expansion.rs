@@ -42,7 +42,6 @@ impl Expansion {
         view: &View<'_>,
         scope: RoleScope<'_>,
         facts: &mut AccessFacts,
-        filter: &RowFilter,
     ) {
         let RoleScope::Cluster(id) = scope else {
             facts
@@ -52,7 +51,7 @@ impl Expansion {
         };
         let Some(report) = view.state.management().access_reports().get(id) else { return };
         facts.members = match self {
-            Expansion::All => report.members(|member| filter.admits_principal(member.name())),
+            Expansion::All => report.members(|_| true),
             Expansion::Groups(groups) if groups.is_empty() => Vec::new(),
             Expansion::Groups(groups) => {
                 report.members(|member| member.group_names().any(|it| groups.contains(it)))

@@ -43,7 +43,7 @@ fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
     if let Some(gap) = outdated_report(view, id) {
         return Some(gap);
     }
-    incomplete_report(&view.state.management().access_reports().get(id)?.last_part())
+    incomplete_report(view.state.management().access_reports().get(id)?.completeness())
 }
 
 pub(super) fn outdated_report(view: &View<'_>, id: &str) -> Option<(Kind, String)> {

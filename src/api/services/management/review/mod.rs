@@ -96,9 +96,7 @@ pub(super) fn list(
     let known = KnownMembers::new(view, &filter);
     let mut bytes = page.encoded_len();
     for scope in scopes.into_iter().filter(|scope| *scope >= start.scope) {
-        let Some(mut facts) = outline_of(view, scope) else { continue };
-        let expansion = Expansion::new(view, scope, &facts, &filter);
-        expansion.add_members(view, scope, &mut facts, &filter);
+        let Some((facts, expansion)) = facts_for(view, scope, &filter, &known) else { continue };
         let access = ClusterAccess::expanding(view, scope, &facts, &known, &expansion);
         let skipped = if scope == start.scope { start.skipped } else { 0 };
         if skipped > 0 && access.digest() != start.digest {
@@ -118,6 +116,27 @@ pub(super) fn list(
         }
     }
     Ok(page)
+}
+
+/// At least the facts that give rows which the filter admits, and whose members get rows.
+fn facts_for(
+    view: &View<'_>,
+    scope: RoleScope<'_>,
+    filter: &RowFilter,
+    known: &KnownMembers<'_>,
+) -> Option<(AccessFacts, Expansion)> {
+    if let RoleScope::Cluster(id) = scope
+        && let Some(principals) = filter.principals()
+    {
+        let report = view.state.management().access_reports().get(id)?;
+        let next_groups: Vec<String> = known.groups().collect();
+        return Some((report.excerpt(principals, &next_groups), Expansion::All));
+    }
+
+    let mut facts = outline_of(view, scope)?;
+    let expansion = Expansion::new(view, scope, &facts, filter);
+    expansion.add_members(view, scope, &mut facts);
+    Some((facts, expansion))
 }
 
 /// The report of a cluster lacks its members.

@@ -70,6 +70,11 @@ impl RowFilter {
         })
     }
 
+    /// The case-folded principals, or none if the filter admits all.
+    pub(super) fn principals(&self) -> Option<&BTreeSet<String>> {
+        if self.principals.is_empty() { None } else { Some(&self.principals) }
+    }
+
     pub(super) fn collapses_groups(&self) -> bool {
         self.collapse_groups && self.principals.is_empty()
     }
