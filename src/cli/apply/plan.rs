@@ -245,7 +245,8 @@ impl Planner<'_> {
     ) -> Result<BTreeMap<String, K::Stored>, Failure> {
         let Some(Section(entries)) = section else { return Ok(BTreeMap::new()) };
         let server = self.context.server;
-        let all = K::list(server).await.map_err(|status| read_failure::<K>(server, &status))?;
+        let all = Box::pin(K::list_for(server, entries)).await;
+        let all = all.map_err(|status| read_failure::<K>(server, &status))?;
 
         K::check_together(entries, &all, &mut self.problems);
         self.plan_entries(entries, &all).await?;

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{AgentReport, Label};
-use muster_proto::v1::{IntervalSource, ListRequest, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, IntervalSource, ListRequest, SetAttributesRequest};
 use muster_state::fleet::attributes::check_report;
 use muster_state::limits;
 use muster_state::selector::REGION;
 use muster_views::cluster::Cluster as Registered;
 use muster_views::cluster_csv::REPORTED_COLUMN;
+use prost::Message as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -19,6 +20,9 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::{EntryProblem, Problems, SourceLocation};
 use crate::apply::request::Request;
 use crate::client::connect::Server;
+
+/// The IDs of more clusters could exceed the size limit of a request, so the whole fleet is read instead.
+const FILTER_BYTES_MAX: usize = 16 << 10;
 
 /// Attributes of a registered cluster. Those that are absent stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -63,20 +67,28 @@ impl Kind for Cluster {
     type Stored = Registered;
 
     async fn list(server: &Server) -> Result<BTreeMap<String, Registered>, Status> {
-        let mut all = BTreeMap::new();
-        let mut request = ListRequest::default();
-        loop {
-            let page = server.call(server.fleet().list(request.clone())).await?;
-            all.extend(
-                Registered::all(page.clusters)
-                    .into_iter()
-                    .map(|cluster| (cluster.id.clone(), cluster)),
-            );
-            if page.next_page_token.is_empty() {
-                return Ok(all);
-            }
-            request.page_token = page.next_page_token;
+        Box::pin(list_matching(server, None)).await
+    }
+
+    async fn list_for(
+        server: &Server,
+        entries: &BTreeMap<String, (Cluster, SourceLocation)>,
+    ) -> Result<BTreeMap<String, Registered>, Status> {
+        let filter =
+            ClusterFilter { ids: entries.keys().cloned().collect(), ..ClusterFilter::default() };
+        if filter.encoded_len() > FILTER_BYTES_MAX {
+            return Box::pin(list_matching(server, None)).await;
         }
+
+        let mut named = Box::pin(list_matching(server, Some(filter))).await?;
+        // Only a filter with its ID returns it.
+        named.retain(|_, cluster| !cluster.is_own_registration());
+
+        // `check_together` counts the regions and tiers of the whole fleet.
+        let moves_cluster = entries.iter().any(|(id, (entry, _))| {
+            named.get(id).is_some_and(|stored| entry.changes_region_or_tier(stored))
+        });
+        if moves_cluster { Box::pin(list_matching(server, None)).await } else { Ok(named) }
     }
 
     /// Without what the agent reports, and without a muting that ends by itself.
@@ -199,6 +211,11 @@ impl Cluster {
         Ok(own)
     }
 
+    fn changes_region_or_tier(&self, stored: &Registered) -> bool {
+        self.region.as_ref().is_some_and(|region| *region != stored.region)
+            || self.tier.as_ref().is_some_and(|tier| *tier != stored.tier)
+    }
+
     /// The attributes after the change, in the form of an export.
     fn merged(&self, old: &Cluster, unlisted: UnlistedLabels) -> Cluster {
         let keeps_others = unlisted == UnlistedLabels::Keep || self.labels.is_none();
@@ -263,6 +280,24 @@ fn check_unchanged(
          remove {key} from the column {REPORTED_COLUMN}"
     );
     Err(EntryProblem::new("", text))
+}
+
+async fn list_matching(
+    server: &Server,
+    filter: Option<ClusterFilter>,
+) -> Result<BTreeMap<String, Registered>, Status> {
+    let mut all = BTreeMap::new();
+    let mut request = ListRequest { filter, ..ListRequest::default() };
+    loop {
+        let page = server.call(server.fleet().list(request.clone())).await?;
+        all.extend(
+            Registered::all(page.clusters).into_iter().map(|cluster| (cluster.id.clone(), cluster)),
+        );
+        if page.next_page_token.is_empty() {
+            return Ok(all);
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 /// Names the labels that the request sets to the value which the agent has reported.

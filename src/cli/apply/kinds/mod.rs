@@ -57,6 +57,14 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
 
     async fn list(server: &Server) -> Result<BTreeMap<String, Self::Stored>, Status>;
 
+    /// At least the stored entries that a plan for these entries needs.
+    async fn list_for(
+        server: &Server,
+        _entries: &BTreeMap<String, (Self, SourceLocation)>,
+    ) -> Result<BTreeMap<String, Self::Stored>, Status> {
+        Self::list(server).await
+    }
+
     /// The entry that changes nothing. It has no secrets.
     fn exported(stored: &Self::Stored) -> Self;
 
