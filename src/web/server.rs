@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use actix_web::http::header::{HeaderValue, X_FORWARDED_FOR, X_FORWARDED_PROTO};
 use actix_web::{HttpMessage as _, HttpRequest, Route, guard, web};
-use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::forwarded_for;
 
 /// For open requests of browsers at shutdown.

@@ -6,7 +6,7 @@ use clap::Args;
 use muster_proto::v1::ReceiverCredentials;
 use muster_text::file_name;
 
-use crate::output::{self, Failure};
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct CredentialFlags {

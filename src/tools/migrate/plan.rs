@@ -14,7 +14,6 @@ use muster_state::auth::principal::{ALL_CLUSTER_USERS, ROOT};
 use muster_state::auth::roles;
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
-use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::token_digest;
 
 use super::group_settings::{GroupSettings, is_mock};
