@@ -11,11 +11,13 @@ use serde_json::{Map, Value, json};
 use super::error::{ConnectorConfigError, invalid_setting};
 use super::ignored_restrictions::distance;
 
-/// A JSON object. Keys are removed when they are read, so that the unknown ones remain.
+/// A JSON object that notes which keys are read, so that the unknown ones remain.
 #[derive(Clone)]
 pub(super) struct ConfigObject<'a> {
     /// Path of the object, for error messages: empty, or with a dot at the end.
     path: String,
+    members: Vec<(&'a str, &'a Value)>,
+    /// The members that nobody has read.
     remaining: Vec<(&'a str, &'a Value)>,
     /// The keys that have no value.
     nulls: Vec<&'a str>,
@@ -73,9 +75,9 @@ impl<'a> ConfigObject<'a> {
         remarks: Rc<RefCell<Remarks>>,
     ) -> ConfigObject<'a> {
         let members = object.into_iter().flatten().map(|(key, value)| (key.as_str(), value));
-        let (nulls, remaining): (Vec<_>, _) = members.partition(|(_, value)| value.is_null());
+        let (nulls, members): (Vec<_>, _) = members.partition(|(_, value)| value.is_null());
         let nulls = nulls.into_iter().map(|(key, _)| key).collect();
-        ConfigObject { path, remaining, nulls, remarks }
+        ConfigObject { path, remaining: members.clone(), members, nulls, remarks }
     }
 
     /// Whether the key is present without a value, as after a template has lacked its variable.
@@ -117,10 +119,11 @@ impl<'a> ConfigObject<'a> {
     /// Removes the value of `key`. An exact match takes precedence over one in another case.
     fn take(&mut self, key: &str) -> Option<&'a Value> {
         self.remarks.borrow_mut().known_keys.push((self.path.clone(), key.to_owned()));
-        let same = |spelled: &&str| spelled.eq_ignore_ascii_case(key);
-        let at = self.remaining.iter().position(|(spelled, _)| *spelled == key);
-        let at = at.or_else(|| self.remaining.iter().position(|(spelled, _)| same(spelled)))?;
-        Some(self.remaining.swap_remove(at).1)
+        let exact = self.members.iter().find(|(spelled, _)| *spelled == key);
+        let other_case = self.members.iter().find(|(spelled, _)| spelled.eq_ignore_ascii_case(key));
+        let &(found, value) = exact.or(other_case)?;
+        self.remaining.retain(|(spelled, _)| *spelled != found);
+        Some(value)
     }
 
     fn type_error(&self, key: &str, expected: &str) -> ConnectorConfigError {

@@ -213,7 +213,11 @@ mod tests {
             ("authproxy", json!({"emailHeader": "X-Email"}), "set proxySecret"),
             ("authproxy", json!({"emailHeader": "X-Email", "proxySecret": "0123456789abcdef"}), ""),
             ("github", json!({"hostName": "git.example"}), "verifies no addresses"),
-            ("github", json!({"hostName": "git.example", "insecureSkipEmailVerified": true}), ""),
+            (
+                "github",
+                json!({"hostName": "git.example", "insecureSkipEmailVerified": true, "org": "corp"}),
+                "",
+            ),
             ("job", github_job(branch.clone(), false), "fork"),
             ("job", github_job(branch, true), ""),
             ("job", github_job(json!({"repository_id": 1, "event_name": "push"}), false), ""),

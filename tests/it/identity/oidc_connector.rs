@@ -305,6 +305,17 @@ async fn unneeded_fields_may_have_any_type() {
     assert!(connector.refresh(ann, ALL_REQUIREMENTS).await.unwrap().is_some());
 }
 
+/// Entra ID never sends that claim.
+#[tokio::test]
+async fn a_missing_email_verified_is_accepted_only_if_configured() {
+    let provider = MockOidcProvider::start();
+    provider.update(|state| state.claims["email_verified"] = json!(null));
+    sign_in(&connector(&provider, &json!({})), &provider).await.unwrap_err();
+
+    let trusting = connector(&provider, &json!({"insecureSkipEmailVerified": true}));
+    assert!(sign_in(&trusting, &provider).await.unwrap().email_verified);
+}
+
 #[tokio::test]
 async fn offline_access_is_passed_on_if_the_provider_lists_it() {
     let provider = MockOidcProvider::start();

@@ -78,7 +78,7 @@ impl Restrictions {
     ) -> Result<Restrictions, ConnectorConfigError> {
         let domains = allowed_domains(config)?;
         let allowed_groups = config.strings("allowedGroups")?;
-        // The setting is read from a copy, because the connector reads it as well.
+        // Read from a copy, so that the setting stays unknown for types that do not support it.
         let mut modifications = config.clone().object("claimModifications")?;
         if !allowed_groups.is_empty() && !modifications.objects("newGroupFromClaims")?.is_empty() {
             config.warn(
