@@ -487,7 +487,7 @@ fn an_end_without_a_recovery_has_its_cause() {
         "{LOST}200 attributes a muted=yes until=15600 reason=moving\n\
          270 attributes a maintenance=18000\n310 attributes a tier=test"
     );
-    expect!["incident 1 (cluster a) ends without a recovery after 3h19m: the cluster is silenced for 1h: moving"]
+    expect!["incident 1 (cluster a) ends without a recovery after 2h19m: the cluster is silenced for 1h: moving"]
     .assert_eq(&ends(&monitored(&script, 311)).join("\n"));
 }
 

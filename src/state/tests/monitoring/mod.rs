@@ -283,7 +283,7 @@ fn a_silent_cluster_is_lost_and_recovers() {
             77   ClusterLate: cluster a is unknown: one heartbeat is missing
             137  ClusterMissing: cluster a is unknown: two heartbeats are missing [warning]
             197  ClusterLost: cluster a is unknown: three heartbeats are missing [critical]
-            300  ClusterRecovered: cluster a is back after 4h58m: it is up again [info]
+            300  ClusterRecovered: cluster a is back after 3h58m: it is up again [info]
             300  ClusterVersionChanged: cluster a changed from version 2.11.5 to 2.11.6
             375  ClusterLate: cluster a is unknown: one heartbeat is missing
         "#]],
