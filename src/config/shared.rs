@@ -11,6 +11,10 @@ use sha2::{Digest as _, Sha256};
 use super::{Config, PachydermEnvironment};
 use crate::definitions as setting;
 
+const ROLES: &str = "AUTH_CLUSTER_RBAC";
+const CONNECTORS: &str = "IDP_CONNECTORS";
+const CLIENTS: &str = "IDP_CLIENTS";
+
 impl Config {
     /// A digest of each shared setting, by its name; zero if it is not set. It covers the meaning of
     /// the value, so `60s` equals `1m`. Peers of other releases compare these digests.
@@ -62,19 +66,29 @@ impl PachydermEnvironment {
             let pairs = bindings.iter().flat_map(|(principal, roles)| {
                 roles.iter().map(move |role| format!("{principal} {role}").into_bytes())
             });
-            digests.push(("AUTH_CLUSTER_RBAC".to_owned(), digest_of_set(pairs)));
+            digests.push((ROLES.to_owned(), digest_of_set(pairs)));
         }
         if let Some(connectors) = &identity.connectors {
             let encoded = connectors.iter().flatten().map(Message::encode_to_vec);
-            digests.push(("IDP_CONNECTORS".to_owned(), digest_of_set(encoded)));
+            digests.push((CONNECTORS.to_owned(), digest_of_set(encoded)));
         }
         if !identity.clients.is_empty() {
             let encoded = identity.clients.iter().map(|(client, settings)| {
                 [client.encode_to_vec(), settings.encode_to_vec()].concat()
             });
-            digests.push(("IDP_CLIENTS".to_owned(), digest_of_set(encoded)));
+            digests.push((CLIENTS.to_owned(), digest_of_set(encoded)));
         }
         digests
+    }
+
+    /// Takes a name from [`Self::shared_variables`].
+    pub fn unset_shared_variable(&mut self, name: &str) {
+        match name {
+            ROLES => self.cluster_roles = None,
+            CONNECTORS => self.identity.connectors = None,
+            CLIENTS => self.identity.clients.clear(),
+            _ => {}
+        }
     }
 }
 

@@ -421,8 +421,8 @@ kinds! {
         remedy: SAME_SETTINGS,
         concern: Replica, command: "muster replica describe", runbook: "settings_differ",
     }
-    /// The variables for roles, connectors or clients differ from those of most voters. Each start writes them
-    /// to the group, so a restart can undo a change.
+    /// The variables for roles, connectors or clients differ from those of most voters. The group has the
+    /// values that were changed last.
     VariablesDiffer = "variables_differ" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
         title: "The configured roles, connectors or clients differ on REPLICA",

@@ -32,7 +32,7 @@ impl SettingsComparison {
         let mut problems = Vec::new();
         if !variables.is_empty() {
             let text = format!(
-                "these variables differ from those of other replicas, so a restart can change roles, connectors or clients: {}; give all replicas the same values",
+                "these variables differ from those of other replicas, so the group may have other roles, connectors or clients: {}; give all replicas the same values",
                 variables.join(", ")
             );
             problems.push(HealthProblem::new(ProblemKind::VariablesDiffer, text));
@@ -83,6 +83,11 @@ pub fn lacks_majority(name: &str, own: &SharedSettings, peers: &[MemberHealth]) 
     let Some(&own) = own.get(name) else { return false };
     let voters = peers.iter().filter(|peer| peer.is_voter);
     is_outvoted(own, voters.filter_map(|voter| voter.settings.get(name).copied()).chain([own]))
+}
+
+/// Whether a peer reports another value of this variable.
+pub fn is_disputed(name: &str, own: u32, peers: &[MemberHealth]) -> bool {
+    peers.iter().filter_map(|peer| peer.settings.get(name)).any(|value| *value != own)
 }
 
 /// Only voters that have set a value count. A setting is more often forgotten than added by mistake,

@@ -5,6 +5,7 @@
 //! therefore plans first. With an error it writes nothing, and reports a problem.
 
 mod identity;
+mod outdated;
 mod peer_address;
 mod plan;
 mod retry;
@@ -120,9 +121,12 @@ impl StartupConfig {
                 has_started = true;
             }
             if plan.may_write {
+                if self.applied.is_none() {
+                    outdated::omit(self.server, &mut changes).await;
+                }
                 let rejected = write::environment(self.server, &changes).await;
                 if plan.errors.is_empty() {
-                    self.record_result(&rejected);
+                    self.record_result(&rejected).await;
                 }
             } else {
                 self.apply_changed_root_token(changes).await;
@@ -247,9 +251,10 @@ impl StartupConfig {
         self.server.replica.report(Check::Configuration, problem);
     }
 
-    fn record_result(&mut self, rejected: &[&str]) {
+    async fn record_result(&mut self, rejected: &[&str]) {
         let replica = &self.server.replica;
         if rejected.is_empty() {
+            outdated::remember(self.server, &self.wanted).await;
             self.applied = Some(self.wanted.clone());
             replica.report(Check::Configuration, None);
             return;

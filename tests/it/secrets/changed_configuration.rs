@@ -111,6 +111,23 @@ async fn a_start_with_a_mistake_writes_nothing_and_stays_unready() {
 }
 
 #[test]
+fn a_restart_does_not_undo_a_change_that_only_another_replica_has_received() {
+    let mut site = Site::start(3, STAFF);
+    site.restart_with(2, &[("IDP_CONNECTORS", NEXT)]);
+    site.wait_output(&["idp", "list-connector"], "next");
+
+    site.restart_with(1, &[]);
+    site.replicas.wait_log_line(1, &["not applying an unchanged variable", "IDP_CONNECTORS"]);
+    site.wait_output(&["status"], "HEALTHY");
+    let connectors = root_cli(&site.replicas, 0).ok(&["idp", "list-connector"]);
+    assert!(connectors.contains("next") && !connectors.contains("staff"), "{connectors}");
+
+    // A rollback is a change.
+    site.restart_with(2, &[]);
+    site.wait_output(&["idp", "list-connector"], "staff");
+}
+
+#[test]
 fn replicas_that_all_have_a_mistake_serve_with_the_stored_configuration() {
     let mut site = Site::start(3, STAFF);
     site.write("IDP_CONNECTORS", MISTYPED);
