@@ -10,7 +10,7 @@ use std::fmt;
 use muster_base::runtime::clock;
 use muster_log::{FleetEventKind, IncidentChange, IncidentKind};
 use muster_state::LogTime;
-use muster_state::events::{Details, Event, severity_name};
+use muster_state::events::{Closure, Details, Event, severity_name};
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
@@ -273,7 +273,7 @@ fn tag(notice: &Notice) -> &'static str {
         (IncidentChange::Acknowledged, _) => "acknowledged",
         (IncidentChange::Resolved, Details::Plain(FleetEventKind::ClusterDeleted)) => "deleted",
         (IncidentChange::Resolved, Details::Resolved { closure: Some(closure), .. }) => {
-            closure.name()
+            if *closure == Closure::Muted { "silenced" } else { closure.name() }
         }
         (IncidentChange::Resolved, _) => "resolved",
         _ => severity_name(event.severity),
@@ -345,7 +345,7 @@ mod tests {
     use muster_log::Severity;
     use muster_state::incidents::{Incident, IncidentUpdate};
 
-    use muster_state::events::{Closure, Outage, OutageStage};
+    use muster_state::events::{Outage, OutageStage};
 
     use super::*;
     use crate::samples::{incident, lost};
@@ -411,7 +411,7 @@ mod tests {
     #[test]
     fn an_end_without_a_recovery_is_not_called_resolved() {
         let muted = ended("a", FleetEventKind::IncidentResolved, "muted");
-        assert_eq!(overview(&[muted]), "[muted] unknown: a");
+        assert_eq!(overview(&[muted]), "[silenced] unknown: a");
         assert_eq!(
             overview(&[ended("a", FleetEventKind::ClusterDeleted, "")]),
             "[deleted] unknown: a"

@@ -31,7 +31,7 @@ pub(crate) struct HealthFilter {
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     cluster_version: String,
     /// Only clusters whose ID, address or deployment ID contains this text, regardless of case.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = literal::text)]
     text: String,
     /// Only clusters without a heartbeat for at least this time, such as `2h`.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]

@@ -116,7 +116,7 @@ impl<'a> ConfigObject<'a> {
         remarks.unknown_keys.iter().filter_map(describe).collect()
     }
 
-    /// Removes the value of `key`. An exact match takes precedence over one in another case.
+    /// Notes `key` as known. An exact match takes precedence over one in another case.
     fn take(&mut self, key: &str) -> Option<&'a Value> {
         self.remarks.borrow_mut().known_keys.push((self.path.clone(), key.to_owned()));
         let exact = self.members.iter().find(|(spelled, _)| *spelled == key);

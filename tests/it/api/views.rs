@@ -193,7 +193,7 @@ async fn gaps_in_the_coverage_stay_visible() {
             assert!(text.contains(gap), "{gap}: {text}");
         }
     }
-    assert_eq!(apply().code, 0);
+    assert_eq!(apply().code, 7, "the cluster lba does not exist");
 
     assert!(ok(&cli, "cluster describe hr").contains("a critical incident, sent to pager"));
     assert!(ok(&cli, "cluster describe lab").contains("a warning, sent to nobody"));

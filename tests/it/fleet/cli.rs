@@ -92,9 +92,16 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
         cli.ok(&["-o", "name", "cluster", "list", "--cluster-version", "v2.10"]),
         "pach-2\n"
     );
-    for filter in ["--cluster-version=<2.12", "--cluster-version=2.x", "--region=eu*", "--tier=!a"]
-    {
-        let refused = cli.run(&["cluster", "list", filter]);
+    for (subject, filter) in [
+        ("cluster", "--cluster-version=<2.12"),
+        ("cluster", "--cluster-version=2.x"),
+        ("cluster", "--region=eu*"),
+        ("cluster", "--tier=!a"),
+        ("cluster", "--text=pach*"),
+        ("audit", "--cluster=pach-1,pach-2"),
+        ("user", "ann*"),
+    ] {
+        let refused = cli.run(&[subject, "list", filter]);
         assert!(refused.code == 2 && refused.err.contains("invalid"), "{filter}: {refused:?}");
     }
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));

@@ -205,7 +205,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     assert!(start.contains("Acknowledged: Kim is on it"), "{start}");
 
     cli.ok(&["silence", "create", "payroll", "--permanent"]);
-    wait_for(&new, "Muster: [muted] unknown: payroll");
+    wait_for(&new, "Muster: [silenced] unknown: payroll");
     cli.ok(&["silence", "end", "payroll"]);
     wait_lost(&cli, "payroll");
     wait::until("the new incident at the receiver", || {
@@ -218,9 +218,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     std::fs::write(&key, "wrong").unwrap();
     let flags = format!("--routing-key-file {} --region EU", key.display());
     let warnings = run(&format!("receiver create pagerduty pager {} {flags}", old.url)).err;
-    for text in ["has 32 characters", "no cluster has the region \"EU\""] {
-        assert!(warnings.contains(text), "{warnings}");
-    }
+    assert!(warnings.contains("no cluster has the region \"EU\""), "{warnings}");
     new.set_response(|_| Some(500));
     run(&format!("receiver create alertmanager alerts {} {}", old.url, new.url));
     let test = run("receiver test alerts");

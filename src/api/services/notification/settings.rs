@@ -292,3 +292,17 @@ fn has_new_origin(new: &ReceiverSettings, current: &ReceiverRecord, key: Option<
     let mut added = new.urls.iter().filter(|url| !stored.contains(url));
     added.any(|url| origin(url).is_none_or(|origin| !known.contains(&origin)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pagerduty_needs_a_key_of_its_length() {
+        let check = |url: &str, key: &str| check_routing_key(&[url.to_owned()], key).is_ok();
+        assert!(check(PAGERDUTY_URL, &"k".repeat(32)));
+        assert!(!check(PAGERDUTY_URL, "truncated"));
+        assert!(!check("https://events.eu.pagerduty.com/v2/enqueue", "truncated"));
+        assert!(check("https://on-call.example/v2/enqueue", "truncated"));
+    }
+}

@@ -160,7 +160,7 @@ async fn a_skipped_end_is_sent_after_the_repair() {
     });
     mail.is_repaired.store(true, Ordering::SeqCst);
     group.ok("receiver retry office");
-    mail.wait_once("[muted]", "payroll");
+    mail.wait_once("[silenced]", "payroll");
 }
 
 #[tokio::test(flavor = "multi_thread")]
