@@ -55,7 +55,6 @@ def run_rust_tests(executor: Executor, tests: list[Test]) -> bool:
 def run_script(executor: Executor, test: Test) -> bool:
     attempts = executor.run(test)
     report.record(test, attempts)
-    print("\n== once more\n".join(attempt.output for attempt in attempts), end="")
     return attempts[-1].has_passed
 
 
@@ -90,7 +89,7 @@ def main() -> int:
         with scratch.temporary_files_in_memory():
             has_passed = run_rust_tests(executor, tests)
     else:
-        test = Test(arguments.name, arguments.command, arguments.limit, arguments.may_repeat)
+        test = Test(arguments.name, arguments.command, arguments.limit, arguments.may_repeat, prints_progress=True)
         with scratch.temporary_files_in_memory() if arguments.in_memory else contextlib.nullcontext():
             has_passed = run_script(executor, test)
     return 0 if has_passed else 1

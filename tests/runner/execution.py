@@ -4,9 +4,11 @@ import contextlib
 import os
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -24,6 +26,7 @@ class Test:
     may_repeat: bool
     folder: Path = Path()
     variables: dict[str, str] = field(default_factory=dict)
+    prints_progress: bool = False
 
 
 @dataclass(frozen=True)
@@ -46,6 +49,8 @@ class Executor:
             return [first]
         if not test.may_repeat or NEVER_REPEAT in first.output:
             return [first]
+        if test.prints_progress:
+            print("\n== once more", flush=True)
         return [first, self.attempt(test)]
 
     def attempt(self, test: Test) -> Attempt:
@@ -62,22 +67,32 @@ class Executor:
                 # Not a session: Linux shares the processors equally among sessions, whatever `nice` says.
                 process_group=0,
             )
-            code = self.wait(process, begun + test.limit_seconds)
+            printed = 0
+
+            def print_progress() -> None:
+                nonlocal printed
+                while test.prints_progress and (chunk := os.pread(log.fileno(), 65536, printed)):
+                    printed += sys.stdout.buffer.write(chunk)
+                    sys.stdout.buffer.flush()
+
+            code = self.wait(process, begun + test.limit_seconds, print_progress)
             stop_group(process)
+            if code is None and self.stopping.is_set():
+                log.write("\ninterrupted\n")
+            elif code is None:
+                log.write(f"\nstopped at the time limit of {test.limit_seconds:g} s\n")
             log.seek(0)
             output = log.read()
+            print_progress()
 
-        if code is None and self.stopping.is_set():
-            output += "\ninterrupted\n"
-        elif code is None:
-            output += f"\nstopped at the time limit of {test.limit_seconds:g} s\n"
         return Attempt(code == 0, output, time.monotonic() - begun)
 
-    def wait(self, process: subprocess.Popen[bytes], deadline: float) -> int | None:
+    def wait(self, process: subprocess.Popen[bytes], deadline: float, meanwhile: Callable[[], None]) -> int | None:
         """The exit code, or None if the process is still running."""
         while time.monotonic() < deadline and not self.stopping.is_set():
             with contextlib.suppress(subprocess.TimeoutExpired):
                 return process.wait(timeout=0.5)
+            meanwhile()
         return None
 
 
