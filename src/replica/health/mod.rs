@@ -64,7 +64,7 @@ pub use self::public_address::{FailingRoute, PublicAddress};
 pub use self::reachability::{EndpointStatus, Reachability};
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
-pub use self::settings::{is_disputed, lacks_majority};
+pub use self::settings::{is_undisputed, lacks_majority};
 pub use self::watch::HealthWatch;
 use crate::{Machine, Replica};
 

@@ -85,9 +85,11 @@ pub fn lacks_majority(name: &str, own: &SharedSettings, peers: &[MemberHealth]) 
     is_outvoted(own, voters.filter_map(|voter| voter.settings.get(name).copied()).chain([own]))
 }
 
-/// Whether a peer reports another value of this variable.
-pub fn is_disputed(name: &str, own: u32, peers: &[MemberHealth]) -> bool {
-    peers.iter().filter_map(|peer| peer.settings.get(name)).any(|value| *value != own)
+/// Whether all peers report, and none has another value of this variable.
+pub fn is_undisputed(name: &str, own: u32, peers: &[MemberHealth]) -> bool {
+    peers
+        .iter()
+        .all(|peer| peer.has_reported && peer.settings.get(name).is_none_or(|it| *it == own))
 }
 
 /// Only voters that have set a value count. A setting is more often forgotten than added by mistake,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_config::PachydermEnvironment;
-use muster_replica::health::{MemberHealth, SharedSettings, is_disputed};
+use muster_replica::health::{MemberHealth, SharedSettings, is_undisputed};
 use tokio::time::Instant;
 
 /// In the data directory. It has the digests of the variables that this replica has last applied.
@@ -17,7 +17,8 @@ const FILE: &str = "variables";
 const PEER_REPORTS_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Leaves out the variables that are the same as before the restart, if a peer has another value.
+/// Leaves out the variables that are the same as before the restart, unless all peers are known to
+/// agree. One that is down may have a newer value.
 pub(super) async fn omit(server: &ServerContext, changes: &mut PachydermEnvironment) {
     let content = tokio::fs::read(file(server)).await.unwrap_or_default();
     let applied: SharedSettings = serde_json::from_slice(&content).unwrap_or_default();
@@ -29,11 +30,10 @@ pub(super) async fn omit(server: &ServerContext, changes: &mut PachydermEnvironm
 
     let peers = reporting_peers(server).await;
     for (name, digest) in unchanged {
-        if is_disputed(&name, digest, &peers) {
-            tracing::warn!(
+        if !is_undisputed(&name, digest, &peers) {
+            tracing::info!(
                 variable = name,
-                "not applying an unchanged variable that differs on another replica: give all \
-                 replicas the same value"
+                "not applying an unchanged variable, because another replica may have a newer value"
             );
             changes.unset_shared_variable(&name);
         }

@@ -116,14 +116,19 @@ fn a_restart_does_not_undo_a_change_that_only_another_replica_has_received() {
     site.restart_with(2, &[("IDP_CONNECTORS", NEXT)]);
     site.wait_output(&["idp", "list-connector"], "next");
 
+    let skipped = ["not applying an unchanged variable", "IDP_CONNECTORS"];
     site.restart_with(1, &[]);
-    site.replicas.wait_log_line(1, &["not applying an unchanged variable", "IDP_CONNECTORS"]);
-    site.wait_output(&["status"], "HEALTHY");
+    site.replicas.wait_log_line(1, &skipped);
+    site.replicas.wait_ready();
+
+    site.replicas.terminate(2);
+    site.restart_with(0, &[]);
+    site.replicas.wait_log_line(0, &skipped);
     let connectors = root_cli(&site.replicas, 0).ok(&["idp", "list-connector"]);
     assert!(connectors.contains("next") && !connectors.contains("staff"), "{connectors}");
 
     // A rollback is a change.
-    site.restart_with(2, &[]);
+    site.replicas.launch(2);
     site.wait_output(&["idp", "list-connector"], "staff");
 }
 
