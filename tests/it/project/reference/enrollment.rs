@@ -15,7 +15,7 @@ fn the_guide_has_the_printed_steps_of_an_enrollment() {
         cluster: "payroll",
         server: "grpcs://muster.example:443",
         issuer: "https://muster.example/dex",
-        has_private_ca: false,
+        has_private_ca: true,
     };
     let mut steps = String::new();
     for (number, step) in (FIRST_STEP_NUMBER..).zip(setup.steps()) {
