@@ -88,6 +88,9 @@ def test_a_backup_is_restored_after_the_loss_of_all_volumes(release):
 def test_a_mistake_is_undone_with_an_earlier_backup(release):
     if "backup" not in release.values:
         release.upgrade(**guide.backup_values())
+    if release.values.pop("restore", None):
+        # The last step of the earlier restore.
+        release.upgrade()
 
     def muster(*arguments):
         return release.run(*release.command(*arguments))
