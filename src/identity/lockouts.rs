@@ -1,11 +1,12 @@
-//! Finds the stored connectors, accounts and clients that cannot sign in. The check before an upgrade and
-//! `muster doctor` both report them.
+//! Finds the stored connectors, accounts and clients that cannot sign in, and the groups that lose their
+//! roles. The check before an upgrade and `muster doctor` both report them.
 
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use muster_log::AccountAddress;
 use muster_state::State;
+use muster_state::auth::principal::GROUP_PREFIX;
 use muster_text::variable;
 
 use crate::connectors::{ConnectorError, ConnectorSet};
@@ -16,6 +17,7 @@ pub enum Lockout {
     UnverifiedAccount { connector: String, address: String },
     SharedAddress { connector: String, address: String },
     ClientSecret { id: String },
+    RenamedGroup { connector: String, group: String, prefix: String },
 }
 
 impl Lockout {
@@ -33,6 +35,10 @@ impl Lockout {
             Lockout::ClientSecret { id } => {
                 format!("OIDC client {id} cannot sign in: its secret is the name of a variable.")
             }
+            Lockout::RenamedGroup { connector, group, prefix } => format!(
+                "Users of {connector} lose the roles of {GROUP_PREFIX}{group}: their groups now \
+                 start with {prefix:?}."
+            ),
         }
     }
 
@@ -50,6 +56,9 @@ impl Lockout {
             }
             Lockout::ClientSecret { .. } => {
                 "Run muster idp rotate-client-secret ID, and give its application the new secret."
+            }
+            Lockout::RenamedGroup { .. } => {
+                "If they should keep those roles, add the group's new name to the roles and policies."
             }
         }
     }
@@ -77,7 +86,40 @@ pub fn stored(
             address: address.email.clone(),
         }));
     }
+
+    for (id, connector) in connectors.iter() {
+        let prefix = connector.group_names().prefix;
+        found.extend(renamed_groups(state, id, &prefix).into_iter().map(|group| {
+            let (connector, prefix) = (id.to_owned(), prefix.clone());
+            Lockout::RenamedGroup { connector, group: group.to_owned(), prefix }
+        }));
+    }
     found
+}
+
+/// The groups that accounts got before their connector had this prefix, and that have roles only under
+/// that old name.
+fn renamed_groups<'s>(state: &'s State, connector: &'s str, prefix: &str) -> BTreeSet<&'s str> {
+    if prefix.is_empty() {
+        return BTreeSet::new();
+    }
+    let claimed = state.accounts().accounts_at(connector).flat_map(|account| &account.groups);
+    let mut old_names: BTreeSet<&str> =
+        claimed.map(String::as_str).filter(|group| !group.starts_with(prefix)).collect();
+
+    let bindings = state.auth().bindings().iter().flat_map(|(_, binding)| binding.keys());
+    let policies = state.management().policies().iter();
+    let in_policies = policies.flat_map(|policy| &policy.definition.principals);
+    let principals = bindings.map(|name| &**name).chain(in_policies.map(String::as_str));
+    let with_roles: BTreeSet<&str> =
+        principals.filter_map(|name| name.strip_prefix(GROUP_PREFIX)).collect();
+
+    // The old name may have had another prefix.
+    let carried_over = Vec::from_iter(with_roles.iter().filter_map(|it| it.strip_prefix(prefix)));
+    old_names.retain(|old| {
+        with_roles.contains(old) && !carried_over.iter().any(|name| old.ends_with(name))
+    });
+    old_names
 }
 
 /// What only the directories know, and the connectors whose directories have not answered.

@@ -234,6 +234,7 @@ pub(super) fn restrictions(facts: &Facts) -> Vec<DoctorFinding> {
             Lockout::ClientSecret { id } => {
                 critical(&text, remedy, &format!("muster idp rotate-client-secret {}", quote(id)))
             }
+            Lockout::RenamedGroup { .. } => advice(&text, remedy, ""),
             Lockout::UnverifiedAccount { address, .. } | Lockout::SharedAddress { address, .. } => {
                 warning(&text, remedy, &format!("muster user describe {}", quote(address)))
             }

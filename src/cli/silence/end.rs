@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SilenceResult};
+use muster_state::auth::user_name::UserName;
 use muster_views::silences::{by_author, shown_name};
 use serde::Serialize;
 use tonic::{Code, Status};
@@ -31,6 +32,14 @@ pub(crate) struct End {
     options: ChangeOptions,
 }
 
+/// An address alone means a user.
+fn principal(author: String) -> String {
+    if author.contains('@') && !author.contains(':') {
+        return UserName::of_address(&author).into_principal();
+    }
+    author
+}
+
 impl End {
     pub(super) async fn end(self, invocation: &Invocation) -> Result<(), Failure> {
         self.run(invocation, EndSilenceRequest::default()).await
@@ -55,7 +64,7 @@ impl End {
         let request = EndSilenceRequest {
             name,
             clusters: cluster,
-            author: author.unwrap_or_default(),
+            author: author.map(principal).unwrap_or_default(),
             ..request
         };
         if request.clusters.is_empty() {

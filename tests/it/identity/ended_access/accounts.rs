@@ -112,6 +112,20 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
 }
 
 #[tokio::test]
+async fn a_group_that_a_new_prefix_separates_from_its_roles_is_reported() {
+    let site = Site::start(1, Source::Saml(Box::new(Idp::new()), vec!["staff", "other"])).await;
+    site.log_in(&mut Browser::default()).await;
+    site.admin.ok(&["auth", "set", "enterprise", "licenseAdmin", "group:staff"]);
+    site.set_connector_key("groupPrefix", json!("corp:"));
+
+    let report = site.admin.run(&["doctor"]).out;
+    assert!(report.contains("lose the roles of group:staff"), "{report}");
+    assert!(!report.contains("group:other"), "{report}");
+    site.admin.ok(&["auth", "set", "enterprise", "licenseAdmin", "group:corp:staff"]);
+    assert!(!site.admin.run(&["doctor"]).out.contains("lose the roles"));
+}
+
+#[tokio::test]
 async fn nothing_brings_back_the_groups_of_an_earlier_login() {
     let mut site = Site::start(1, Source::Saml(Box::new(Idp::new()), vec!["old"])).await;
     let mut browser = Browser::default();

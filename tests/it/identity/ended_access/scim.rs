@@ -15,11 +15,7 @@ const TOKENS: [&str; 2] =
 
 impl Site {
     fn set_scim_tokens(&self, tokens: &[&str]) {
-        let stored = self.admin.ok(&["idp", "get-connector", "company", "-o", "json"]);
-        let mut connector: Value = serde_json::from_str(&stored).unwrap();
-        connector["Version"] = (connector["Version"].as_i64().unwrap_or(0) + 1).into();
-        connector["Config"]["scimToken"] = tokens.into();
-        self.admin.ok_with(&["idp", "update-connector"], &connector.to_string());
+        self.set_connector_key("scimToken", tokens.into());
     }
 
     /// Each token is sent to another replica.

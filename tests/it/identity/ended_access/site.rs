@@ -78,6 +78,14 @@ impl Site {
         create_connector(&self.replicas.client(0), "company", kind, &config.to_string()).await;
     }
 
+    pub(super) fn set_connector_key(&self, key: &str, value: Value) {
+        let stored = self.admin.ok(&["idp", "get-connector", "company", "-o", "json"]);
+        let mut connector: Value = serde_json::from_str(&stored).unwrap();
+        connector["Version"] = (connector["Version"].as_i64().unwrap_or(0) + 1).into();
+        connector["Config"][key] = value;
+        self.admin.ok_with(&["idp", "update-connector"], &connector.to_string());
+    }
+
     pub(super) fn url(&self, path: &str) -> String {
         provider_url(&self.replicas, 0, path)
     }
