@@ -115,7 +115,7 @@ fn renamed_groups<'s>(state: &'s State, connector: &'s str, prefix: &str) -> BTr
         principals.filter_map(|name| name.strip_prefix(GROUP_PREFIX)).collect();
 
     // The old name may have had another prefix.
-    let carried_over = Vec::from_iter(with_roles.iter().filter_map(|it| it.strip_prefix(prefix)));
+    let carried_over: Vec<_> = with_roles.iter().filter_map(|it| it.strip_prefix(prefix)).collect();
     old_names.retain(|old| {
         with_roles.contains(old) && !carried_over.iter().any(|name| old.ends_with(name))
     });

@@ -64,13 +64,7 @@ pub fn event_sentence(event: &Event) -> String {
         Details::Disruption { kind, troubled, total, problem } => {
             disruption_sentence(*kind, subject, *troubled, *total, problem)
         }
-        Details::Unavailable { is_declared: true } => {
-            let scope =
-                if subject.is_empty() { "all clusters" } else { &format!("region {subject}") };
-            format!(
-                "an outage of {duration} was declared for {scope}: heartbeats in this time are excused"
-            )
-        }
+        Details::Unavailable { is_declared: true } => declared_outage_sentence(subject, &duration),
         Details::Unavailable { is_declared: false } => {
             format!("Muster was unavailable for {duration}: heartbeats in this time are excused")
         }
@@ -124,6 +118,11 @@ pub fn event_sentence(event: &Event) -> String {
             update_sentence(event, format!("{} {subject}", kind_words(*problem)).trim_end())
         }
     }
+}
+
+fn declared_outage_sentence(region: &str, duration: &str) -> String {
+    let scope = if region.is_empty() { "all clusters" } else { &format!("region {region}") };
+    format!("an outage of {duration} was declared for {scope}: heartbeats in this time are excused")
 }
 
 /// Describes an acknowledgement or a general end. `topic` says what the incident is about.

@@ -84,7 +84,7 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
 
 /// Whether the object is no longer the one that the form has shown.
 pub(super) fn is_conflict(status: &Status) -> bool {
-    rejection(status).is_some_and(|it| it.kind() == RejectionKind::VersionDiffers)
+    status.code() == Code::Aborted
 }
 
 /// A part of a response that the API always has.

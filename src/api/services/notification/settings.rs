@@ -186,7 +186,7 @@ pub(super) fn check_new_addresses(given: &ReceiverSettings, state: &State) -> Re
     Ok(())
 }
 
-/// Only for PagerDuty's own hosts, because other services with its API have other keys.
+/// Only for the vendor's own hosts, because other services with its API have other keys.
 pub(super) fn check_routing_key(urls: &[String], key: &str) -> Result<(), Status> {
     let is_pagerduty = |url: &String| {
         Url::parse(url)
