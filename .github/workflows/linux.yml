@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: ${{ inputs.timeout-minutes }}
     # The tests install Debian's packages, and create namespaces, mounts and cgroups.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns private
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -62,6 +62,12 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # Debian's are too old.
+      - name: Install Python and Node.js
+        run: |
+          micromamba create --yes --override-channels --channel conda-forge --prefix /opt/languages \
+            "python=$(cat .python-version)" nodejs=26
+          echo /opt/languages/bin >>"$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       # The compiled dependencies. This action deletes everything else in target/ before it saves them.

@@ -20,7 +20,7 @@ defaults:
 env:
   IMAGE: ghcr.io/${{ github.repository }}
   TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   tests:
@@ -38,6 +38,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: deploy/release --check --image "$IMAGE" ${TAG:+--tag "$TAG"}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: deploy/static/build
@@ -62,6 +65,9 @@ jobs:
           pattern: binary-*
           path: target/binaries
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: sudo apt-get update && sudo apt-get install --yes rpm qemu-user binutils-aarch64-linux-gnu
       - run: >-
           deploy/release --require-all --image "$IMAGE" ${TAG:+--tag "$TAG"}

@@ -2,7 +2,7 @@
 //! one area does not change the others. Stream names and the order of draws are part of what a seed
 //! means: changing them invalidates all known seeds.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use sha2::{Digest, Sha256};
 

@@ -140,7 +140,7 @@ impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
         _: &mut Self::Context,
     ) -> Self::Result {
         let ReplaceRootToken { token, configured } = request.message;
-        let configured_digest = configured.map(|digest| digest.to_vec()).unwrap_or_default();
+        let configured_digest = configured.map_or_default(|digest| digest.to_vec());
         self.issue(request.call, token, |token_digest| RotateRootToken {
             token_digest,
             at_once: TOKENS_PER_BATCH,

@@ -181,7 +181,7 @@ impl EnterpriseState {
         let session = PachdSession { channel, token: pachd.token(), has_auth: status.auth_enabled };
         let results = Box::pin(probes.run(&session, self.now().seconds)).await;
         let failure = results.iter().find(|result| result.outcome() == ProbeOutcome::Failed);
-        let problem = failure.map(|failure| failure.detail.clone()).unwrap_or_default();
+        let problem = failure.map_or_default(|failure| failure.detail.clone());
         if !problem.is_empty() {
             warn!(address = %pachd.address, problem, "a probe of the cluster failed");
         }

@@ -153,7 +153,7 @@ impl Pachd {
         let mut admin = AdminClient::new(channel.clone());
         let info = admin.inspect_cluster(InspectClusterRequest::default()).await;
         Ok(PachdIdentity {
-            deployment_id: info.map(|info| info.into_inner().deployment_id).unwrap_or_default(),
+            deployment_id: info.map_or_default(|info| info.into_inner().deployment_id),
             may_be_registered: enterprise_state(channel).await != Some(State::None),
         })
     }

@@ -59,8 +59,7 @@ impl AgentService {
             },
             State::Active | State::Expired => {
                 let expires = license.as_ref().map(AgentLicense::expires);
-                let activation_code =
-                    license.map(|license| license.activation_code).unwrap_or_default();
+                let activation_code = license.map_or_default(|license| license.activation_code);
                 LicenseView { state, info: Some(TokenInfo { expires }), activation_code }
             }
         }

@@ -112,7 +112,7 @@ fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {
     let sentence = |id: String| {
         let known = clusters(state).map(|(id, _)| id).take(SIMILAR_CANDIDATES_MAX);
         let similar = closest(&id, known.filter(|it| it.len() <= SIMILAR_ID_BYTES_MAX));
-        let similar = similar.map(|it| format!("; the closest ID is {it:?}")).unwrap_or_default();
+        let similar = similar.map_or_default(|it| format!("; the closest ID is {it:?}"));
         format!("{subject} names the cluster {id:?}, which is not registered{similar}")
     };
     unknown.take(UNKNOWN_IDS_MAX).map(sentence).collect()

@@ -63,7 +63,7 @@ impl ClusterRoles<'_> {
 
     /// The changes if the cluster had the policies that the server stores for it.
     fn changes_at_server(&self) -> Vec<Effect> {
-        let had = self.old.map(|old| policies(self.before, self.id, old)).unwrap_or_default();
+        let had = self.old.map_or_default(|old| policies(self.before, self.id, old));
         self.changes_from(&had)
     }
 

@@ -118,7 +118,7 @@ impl ShowStatus {
         let management = management.as_ref();
         self.remote.output.print(
             || {
-                let problems = management.map(ManagementOverview::problems).unwrap_or_default();
+                let problems = management.map_or_default(ManagementOverview::problems);
                 format_status(&group, &health, license, summary, incidents)
                     + &problems_text(&problems)
             },

@@ -88,7 +88,7 @@ impl OidcDocument {
         if text.trim().is_empty() {
             return Err("it is empty".to_owned());
         }
-        let options = serde_saphyr::options! { with_snippet: false };
+        let options = serde_saphyr::options! { with_snippet: false, coerce_quoted_scalars: true };
         serde_saphyr::from_str_with_options(text, options)
             .map_err(|error| parse_error::yaml(&error))
     }
@@ -165,6 +165,7 @@ mod tests {
         for text in [
             r#"{"issuer": "http://i", "clientId": "c", "scopes": null}"#,
             "issuer: http://i\nclientId: c\nscopes:\nrequire_email_verified:\nclient_secret:\n",
+            "issuer: http://i\nclientId: c\nlocalhost_issuer: 'true'\n",
         ] {
             assert_eq!(AuthConfig::read(text, None).unwrap().0.client_id, "c");
         }

@@ -24,7 +24,7 @@ pub(super) fn variable(name: &str) -> String {
 
 /// `; did you mean …?` for an unknown setting; empty if no setting is similar.
 pub(super) fn suggestion(name: &str) -> String {
-    most_similar(name).map(|key| format!("; did you mean {key}?")).unwrap_or_default()
+    most_similar(name).map_or_default(|key| format!("; did you mean {key}?"))
 }
 
 /// A warning for each `MUSTER_*` variable in `names` that is not a setting.
@@ -44,7 +44,7 @@ pub(super) fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<
     unknown.sort();
     let warning = |name: &String| {
         let similar = most_similar(name.trim_start_matches("MUSTER_")).map(variable);
-        let hint = similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+        let hint = similar.map_or_default(|name| format!("; did you mean {name}?"));
         format!("variable {name} has no effect: there is no such setting{hint}")
     };
     unknown.iter().map(warning).collect()

@@ -79,7 +79,7 @@ impl DeviceClient {
         let url = Url::parse(login_url).map_err(|_| HttpError::InvalidUrl)?;
         let parameter = |name| {
             let found = url.query_pairs().find(|(key, _)| key == name);
-            found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+            found.map_or_default(|(_, value)| value.into_owned())
         };
         let audience = parameter("client_id");
         let scope = parameter("scope");

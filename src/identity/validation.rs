@@ -82,7 +82,7 @@ impl CheckedConnector {
     /// The first misspelled key that the `stored` connector with this ID does not have yet.
     pub fn new_misspelled_key(&self, stored: &ConnectorSet) -> Option<&str> {
         let earlier = stored.iter().find(|(id, _)| *id == self.record.id);
-        let earlier = earlier.map(|(_, it)| it.misspelled_keys()).unwrap_or_default();
+        let earlier = earlier.map_or_default(|(_, it)| it.misspelled_keys());
         let mut keys = self.connector.misspelled_keys().iter();
         keys.find(|key| !earlier.contains(key)).map(String::as_str)
     }

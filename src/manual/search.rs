@@ -93,7 +93,7 @@ fn entries_of(page: Page) -> Vec<Entry> {
         }
     }
 
-    let page_title = sections.first().map(|first| first.heading.clone()).unwrap_or_default();
+    let page_title = sections.first().map_or_default(|first| first.heading.clone());
     let entry = |(section, text): (Section, String)| Entry {
         lowercase_heading: section.heading.to_lowercase(),
         lowercase_text: format!("{page_title} {text}").to_lowercase(),

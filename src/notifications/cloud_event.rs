@@ -222,7 +222,7 @@ fn combined_id(notices: &[Notice]) -> String {
     let first_bytes = hasher.finalize().into_iter().take(8);
     let hash = first_bytes.fold(0, |number, byte| (number << 8) | u64::from(byte));
 
-    let first_id = notices.first().map(|notice| event_id(notice.event())).unwrap_or_default();
+    let first_id = notices.first().map_or_default(|notice| event_id(notice.event()));
     format!("{first_id}-{hash:016x}")
 }
 

@@ -546,7 +546,7 @@ fn has_unreported_critical_incident(state: &State) -> bool {
 }
 
 fn kind_of(receiver: &ReceiverRecord) -> ReceiverKind {
-    receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default()
+    receiver.settings.as_ref().map_or_default(ReceiverSettings::kind)
 }
 
 /// The open incidents of an Alertmanager, and those that have just ended and not started again.

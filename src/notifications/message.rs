@@ -49,7 +49,7 @@ impl Notice {
     pub fn change(&self) -> IncidentChange {
         match self {
             Notice::Update(incident, position) => {
-                incident.updates.get(*position).map(|update| update.change).unwrap_or_default()
+                incident.updates.get(*position).map_or_default(|update| update.change)
             }
             Notice::Event(_) => IncidentChange::Unspecified,
         }

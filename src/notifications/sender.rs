@@ -125,7 +125,7 @@ impl NotificationSender {
         let results = settings.urls.iter().map(async |url| {
             let sent =
                 self.send(state, receiver, url, &Message::Test(id.clone()), async { true }).await;
-            sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
+            sent.err().map_or_default(|error| error.text().to_owned())
         });
         let errors = futures::future::join_all(results).await;
         masked.into_iter().zip(errors).map(|(url, error)| TestResult { url, error }).collect()
@@ -164,7 +164,7 @@ impl NotificationSender {
             .map_err(SendError::unavailable)?;
         Ok(Target {
             receiver,
-            kind: receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default(),
+            kind: receiver.settings.as_ref().map_or_default(ReceiverSettings::kind),
             url: Url::parse(&url).map_err(SendError::unavailable)?,
             credentials: credentials::decrypt(receiver, self.data_key())
                 .map_err(SendError::unavailable)?,

@@ -44,7 +44,7 @@ pub(super) fn failure(response: &str) -> Option<String> {
         return None;
     }
     let reason = response.get("error").and_then(Value::as_str).and_then(reason);
-    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    let reason = reason.map_or_default(|reason| format!(": {reason}"));
     Some(format!("Slack has not accepted the message{reason}"))
 }
 

@@ -120,7 +120,7 @@ impl ActivationCodeCipher {
 
     /// The id of the current data key; empty without one.
     pub(crate) fn key_id(&self) -> String {
-        self.key.as_ref().map(DataKey::id).unwrap_or_default()
+        self.key.as_ref().map_or_default(DataKey::id)
     }
 
     /// Counts the secrets in `state` that are not encrypted with the current key.

@@ -79,7 +79,7 @@ pub fn has_secret_part(url: &Url) -> bool {
 
 fn mask(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
-    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let port = url.port().map_or_default(|port| format!(":{port}"));
     let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
     Some(if has_secret_part(&url) {
         format!("{origin}/{MASK}")

@@ -146,7 +146,7 @@ pub(super) async fn load(
     on_selected: impl Fn(BackupName),
 ) -> Result<SelectedBackup, RestoreError> {
     let locations = locations(config);
-    let source = locations.first().map(ToString::to_string).unwrap_or_default();
+    let source = locations.first().map_or_default(ToString::to_string);
     let mut backups = Vec::<StoredBackup>::new();
     let mut origins = Vec::new();
     for (at, location) in locations.into_iter().enumerate() {

@@ -380,7 +380,7 @@ fn load_enterprise(
 fn cluster_record(id: &str, cluster: &Cluster, arrivals: Arrivals) -> ClusterRecord {
     let other = cluster.other_secrets.as_deref().cloned().unwrap_or_default();
     let previous = if mutant!(PreviousForgotten) { None } else { other.previous };
-    let bytes = |digest: Option<Digest>| digest.map(|it| it.to_vec().into()).unwrap_or_default();
+    let bytes = |digest: Option<Digest>| digest.map_or_default(|it| it.to_vec().into());
     let texts = cluster.texts.unpack();
     ClusterRecord {
         id: id.to_owned(),

@@ -5,8 +5,18 @@ const DOT_ABOVE: char = '\u{307}';
 
 /// Passes through the upper case, where `ς` and `σ`, and `ß` and `ss`, are equal.
 fn folded(name: &str) -> impl Iterator<Item = char> {
-    let upper = name.chars().flat_map(char::to_lowercase).flat_map(char::to_uppercase);
-    upper.flat_map(char::to_lowercase).filter(|letter| *letter != DOT_ABOVE)
+    let letters = name.chars().flat_map(|letter| {
+        let is_kept = is_newer_than_stored_names(letter);
+        let upper = letter.to_lowercase().flat_map(char::to_uppercase);
+        let changed = upper.flat_map(char::to_lowercase).filter(move |_| !is_kept);
+        is_kept.then_some(letter).into_iter().chain(changed)
+    });
+    letters.filter(|letter| *letter != DOT_ABOVE)
+}
+
+/// Stored names are folded by Unicode 17, which does not have these letters.
+fn is_newer_than_stored_names(letter: char) -> bool {
+    matches!(letter, '\u{a7dd}' | '\u{a7e2}' | '\u{ab6c}' | '\u{ab6d}' | '\u{1df40}'..='\u{1df95}')
 }
 
 /// A text that is equal for all spellings of a name. It is stored, so it must not change.
@@ -31,12 +41,17 @@ mod tests {
     /// The tables of `to_lowercase`, `to_uppercase` and `is_whitespace` come with the compiler. With
     /// other tables, replicas of two releases would store different names for one log entry.
     #[test]
-    fn the_compiler_has_the_unicode_version_of_the_stored_names() {
+    fn all_characters_are_folded_as_in_stored_names() {
+        let mut checksum = 0_u64;
+        for letter in '\0'..=char::MAX {
+            let folded = fold(&letter.to_string());
+            for number in folded.chars().map(u64::from).chain([u64::from(letter.is_whitespace())]) {
+                checksum = checksum.wrapping_mul(31).wrapping_add(number);
+            }
+        }
         assert_eq!(
-            char::UNICODE_VERSION,
-            (17, 0, 0),
-            "fold the letters that the new version adds or changes as before, and only then change \
-             this test"
+            checksum, 3_534_657_379_676_529_746,
+            "add the new letters to `is_newer_than_stored_names`"
         );
     }
 

@@ -1,7 +1,8 @@
 //! Reads YAML without a Rust type, and keeps the values of text fields as they are written. Without
 //! a type, YAML reads `00123456`, `1e3`, `0x1F`, `1.10` and `true` as numbers and booleans.
 
-use std::fmt;
+use std::marker::PhantomData;
+use std::{fmt, iter};
 
 use serde::Deserialize as _;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -36,7 +37,11 @@ pub fn options(booleans: Booleans) -> Options {
 pub fn read(text: &str, booleans: Booleans, is_text: IsText<'_>) -> Result<Value, Error> {
     // Tabs are valid in JSON, but not in YAML.
     let parse = |options| {
-        serde_json::from_str(text).or_else(|_| serde_saphyr::from_str_with_options(text, options))
+        serde_json::from_str(text).or_else(|_| {
+            serde_saphyr::with_deserializer_from_str_with_options(text, options, |yaml| {
+                Untyped.deserialize(yaml)
+            })
+        })
     };
     // The first pass finds the scalars, which the second pass can then request as strings.
     let mut value: Value = parse(options(booleans))?;
@@ -48,6 +53,67 @@ pub fn read(text: &str, booleans: Booleans, is_text: IsText<'_>) -> Result<Value
         Ok(()) => Ok(value),
         // JSON that is not YAML, or a tag such as `!!int` in a text field: the types stay.
         Err(_) => parse(serde_saphyr::options! { strict_booleans: booleans == Booleans::Strict }),
+    }
+}
+
+/// Reads a `Value`, which by itself refuses integers of more than 64 bits, such as Google's IDs.
+struct Untyped;
+
+impl<'de> DeserializeSeed<'de> for Untyped {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, yaml: D) -> Result<Value, D::Error> {
+        yaml.deserialize_any(self)
+    }
+}
+
+#[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "text fields are restored")]
+impl<'de> Visitor<'de> for Untyped {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        iter::from_fn(|| items.next_element_seed(Untyped).transpose()).collect()
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        iter::from_fn(|| entries.next_entry_seed(PhantomData::<String>, Untyped).transpose())
+            .collect()
     }
 }
 
@@ -121,7 +187,7 @@ mod tests {
     #[test]
     fn text_fields_keep_their_text() {
         let scalars = "00123456 1e3 0x1F 0o17 1.10 true False no -0 +1 1_000 .5 12e4567 .NaN \
-                       123456789012345678901234567890";
+                       123456789012345678901234567890 -12345678901234567890 0xFFFFFFFFFFFFFFFFF";
         for scalar in scalars.split(' ') {
             let yaml = format!("a:\n- text: {scalar} # comment\n- {{text: [{scalar}]}}\n");
             let expected = json!({"a": [{"text": scalar}, {"text": [scalar]}]});

@@ -132,13 +132,13 @@ fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
     let facts =
         [&cluster.id, state, &cluster.region, &cluster.tier, &cluster.version, &uses_license];
 
-    let duration = |duration| milliseconds(duration).map(|it| it.to_string()).unwrap_or_default();
+    let duration = |duration| milliseconds(duration).map_or_default(|it| it.to_string());
     let figures = cluster.availability.map(|known| {
         [
             rfc3339(known.since),
             rfc3339(covered_until(cluster, until)),
             // `Debug` keeps the decimal point of `100.0`, as the JSON output does.
-            known.up_ppm.map(|ppm| format!("{:?}", percent(ppm))).unwrap_or_default(),
+            known.up_ppm.map_or_default(|ppm| format!("{:?}", percent(ppm))),
             duration(known.downtime),
             known.downtimes.to_string(),
             duration(known.planned_downtime),

@@ -25,7 +25,7 @@ const COLUMNS: [Column; 20] = [
     ("version", |it| it.version.clone()),
     ("auth_enabled", |it| it.auth_enabled.to_string()),
     ("address", |it| it.address.clone()),
-    ("interval_ms", |it| it.interval.map(|it| it.as_millis().to_string()).unwrap_or_default()),
+    ("interval_ms", |it| it.interval.map_or_default(|it| it.as_millis().to_string())),
     ("interval_source", |it| source_name(it.interval_source).to_owned()),
     ("maintenance_until", |it| rfc3339(it.maintenance_until)),
     ("muted", |it| it.muted.to_string()),

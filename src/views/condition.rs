@@ -39,7 +39,7 @@ pub struct Condition {
 /// is silenced.
 pub fn describe(cluster: &Cluster, now: Option<Timestamp>) -> Condition {
     let since = cluster.liveness_since;
-    let age = time_between(since, now).map(|age| format!(" for {age}")).unwrap_or_default();
+    let age = time_between(since, now).map_or_default(|age| format!(" for {age}"));
     let silence = silence_text(cluster, now);
     let component = cluster.component.as_deref().unwrap_or_default();
     let up = Condition {
@@ -113,7 +113,7 @@ fn earlier_start(cluster: &Cluster, now: Option<Timestamp>) -> String {
             .liveness_since
             .is_some_and(|since| (start.seconds, start.nanos) < (since.seconds, since.nanos))
     });
-    time_between(start, now).map(|age| format!(", last worked {age} ago")).unwrap_or_default()
+    time_between(start, now).map_or_default(|age| format!(", last worked {age} ago"))
 }
 
 fn absence_cause(cluster: &Cluster) -> String {

@@ -134,7 +134,7 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
             fields.push(("one-time codes", text));
         }
         if let Some(removal) = &account.last_removal {
-            let time = removal.time.map(format).unwrap_or_default();
+            let time = removal.time.map_or_default(format);
             fields.push((
                 "last removal",
                 format!("{}, {time}: {}", account.connector, removal.reason),

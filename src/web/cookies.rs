@@ -28,7 +28,7 @@ pub(super) fn header(
     is_https: bool,
 ) -> String {
     let seconds = if value.is_empty() { Some(0) } else { seconds };
-    let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
+    let age = seconds.map_or_default(|seconds| format!("; Max-Age={seconds}"));
     let secure = if is_https { "; Secure" } else { "" };
     format!("{name}={value}; Path={path}{age}; HttpOnly; SameSite=Lax{secure}")
 }

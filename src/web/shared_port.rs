@@ -142,7 +142,7 @@ fn authority<B>(request: &Request<B>) -> Option<Authority> {
 fn https_url<B>(request: &Request<B>) -> Option<HeaderValue> {
     let authority = authority(request)?;
     let port = authority.port_u16().filter(|port| *port != 80);
-    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    let port = port.map_or_default(|port| format!(":{port}"));
     let path = request.uri().path_and_query().filter(|it| it.path().starts_with('/'))?;
     format!("https://{}{port}{path}", authority.host()).parse().ok()
 }

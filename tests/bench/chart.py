@@ -72,8 +72,10 @@ def draw(etcd_version: str, rows: list[list[float]]) -> str:
     rates = [(int(clients), (etcd, muster)) for clients, etcd, _, muster, _ in rows]
     tails = [(int(clients), (etcd, muster)) for clients, _, etcd, _, muster in rows]
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"'
-        f' role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{TEXT}">',
+        (
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"'
+            f' role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{TEXT}">'
+        ),
         f"<title>Throughput and p99 latency of Muster and etcd {etcd_version}</title>",
         f'<rect width="{WIDTH}" height="{HEIGHT}" rx="8" fill="{BACKGROUND}"/>',
         *draw_panel(Panel("Throughput", "requests per second; higher is better", 72, rates, "{:,.0f}".format)),

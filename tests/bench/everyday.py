@@ -204,7 +204,9 @@ class Client:
         return kinds[kind](rest)
 
     def command(self, arguments: str) -> bytes:
-        done = subprocess.run([self.muster, *shlex.split(arguments)], stdin=subprocess.DEVNULL, capture_output=True)
+        done = subprocess.run(
+            [self.muster, *shlex.split(arguments)], stdin=subprocess.DEVNULL, capture_output=True, check=False
+        )
         findings = [code for start, code in FINDING_CODES.items() if arguments.startswith(start)]
         if done.returncode not in [0, *findings]:
             raise RequestFailed(f"muster {arguments}: exit code {done.returncode}: {done.stderr.decode()}")

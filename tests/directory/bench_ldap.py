@@ -139,7 +139,7 @@ class Bench:
                 raise SystemExit(f"{name} has ended: {log.read_text()}")
             try:
                 return is_ready()
-            except (OSError, SystemExit):
+            except OSError, SystemExit:
                 return False
 
         wait_for(has_started, name)

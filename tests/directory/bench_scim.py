@@ -29,8 +29,8 @@ def heartbeats(site):
     """SCIM needs auth, with which `bench heartbeat` cannot register clusters."""
     lines = site.run(
         *("bench", "session", "--target", f"127.0.0.1:{site.grpc[0]}", "--token-file", site.folder / "root-token"),
-        *"--clients 1 --connections 1 --clusters 10 --tokens 1 --bindings 1".split(),
-        *"--rounds 1 --seconds 1 --warm-up 0 --json".split(),
+        *["--clients", "1", "--connections", "1", "--clusters", "10", "--tokens", "1", "--bindings", "1"],
+        *["--rounds", "1", "--seconds", "1", "--warm-up", "0", "--json"],
     )
     return next(it for it in map(json.loads, lines.splitlines()) if it["what"] == "heartbeat")
 

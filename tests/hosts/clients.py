@@ -10,11 +10,12 @@ from pathlib import Path
 
 import grpc
 import guide
-from cluster import until
 from network import COMMAND_SECONDS, PROXIES, attempt, shell
 from pachd import Pachd
 from page import ROOT
 from provider import USER
+
+from cluster import until
 
 CA = Path("installation/tls/api-ca.crt")
 MANAGEMENT = ROOT / "docs/guides/management.md"

@@ -17,10 +17,11 @@ from pathlib import Path
 
 import network
 import page
-from cluster import until
 from network import PROXIES, REPLICAS, Host, attempt, shell
 from provider import Provider
 from scenario import print_logs, wait_until_ready
+
+from cluster import until
 
 URL = "https://muster.example"
 CA = "installation/tls/api-ca.crt"
@@ -42,7 +43,7 @@ class FrontEnd:
         addresses = ",".join(self.addresses[first:] + self.addresses[:first])
         options = ["--silent", "--show-error", "--cacert", CA, "--resolve", f"muster.example:443:{addresses}"]
         limits = ["--connect-timeout", "6", "--max-time", "20"]
-        result = subprocess.run(["curl", *options, *limits, *arguments], input=data, capture_output=True)
+        result = subprocess.run(["curl", *options, *limits, *arguments], input=data, capture_output=True, check=False)
         assert result.returncode == 0, (result.stderr + result.stdout).decode()
         return result.stdout.decode(errors="replace")
 

@@ -19,7 +19,9 @@ COMMAND_SECONDS = 360
 
 def attempt(command):
     bash = ["bash", "-e", "-o", "pipefail", "-c", command]
-    return subprocess.run(bash, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_SECONDS)
+    return subprocess.run(
+        bash, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False
+    )
 
 
 def shell(command):

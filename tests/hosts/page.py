@@ -7,9 +7,10 @@ import subprocess
 from pathlib import Path
 
 import guide
-from cluster import until
 from network import HERE, OWN_ADDRESS, attempt, shell
 from provider import CLIENT_ID, CLIENT_SECRET, REDIRECT_URI
+
+from cluster import until
 
 ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/guides/installation.md"

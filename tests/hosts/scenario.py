@@ -8,9 +8,10 @@ from pathlib import Path
 import clients
 import network
 import page
-from cluster import until
 from network import PROXIES, REPLICAS, Host, attempt, shell
 from provider import Provider
+
+from cluster import until
 
 MAX_COMMANDS = 5
 MAX_FAILED_REQUESTS = 3

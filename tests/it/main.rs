@@ -1,12 +1,8 @@
 //! Integration tests: `muster` processes, their public protocols and the command line.
 #![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
     clippy::string_slice,
-    clippy::print_stderr,
     clippy::as_conversions,
-    reason = "tests panic on failure and print diagnostics"
+    reason = "a panic or a wrong number only fails a test"
 )]
 
 mod api;

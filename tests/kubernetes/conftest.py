@@ -8,10 +8,11 @@ import pytest
 
 pytest.register_assert_rewrite("guide", "release", "members")
 
-import guide  # noqa: E402
-from cluster import MUSTER, VERSION, Cluster  # noqa: E402
-from provider import Provider  # noqa: E402
-from release import Release  # noqa: E402
+import guide
+from provider import Provider
+from release import Release
+
+from cluster import MUSTER, VERSION, Cluster
 
 
 @pytest.fixture(scope="session")

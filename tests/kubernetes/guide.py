@@ -5,10 +5,11 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import yaml
-from cluster import until
 from provider import USER
 from release import PODS
 from rendering import GUIDE, ROOT, guide_values, load
+
+from cluster import until
 
 NAMESPACE = "enterprise"
 HOST = "muster.example"

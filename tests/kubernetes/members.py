@@ -4,8 +4,9 @@ import threading
 import time
 
 import grpc
-from cluster import until
 from protobuf import encode
+
+from cluster import until
 
 
 class Members:

@@ -9,9 +9,10 @@ import threading
 import urllib.request
 from pathlib import Path
 
-from cluster import MUSTER, VERSION, build_image, until
 from guide import HOST, NAMESPACE, PROXY
 from rendering import HERE, ROOT
+
+from cluster import MUSTER, VERSION, build_image, until
 
 REGIONS = ["eu", "us", "ap"]
 # The test's own address, which also routes between the clusters.

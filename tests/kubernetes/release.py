@@ -9,8 +9,9 @@ import shutil
 import subprocess
 
 import grpc
-from cluster import MUSTER, REPOSITORY, TIMEOUT_S, until
 from rendering import CHART, ROOT, load
+
+from cluster import MUSTER, REPOSITORY, TIMEOUT_S, until
 
 PODS = ["muster-0", "muster-1", "muster-2"]
 SERVERS = "--selector=app.kubernetes.io/component=server"

@@ -5,8 +5,9 @@ import shutil
 import stat
 from pathlib import Path
 
-from cluster import REPOSITORY, VERSION, until
 from rendering import ROOT
+
+from cluster import REPOSITORY, VERSION, until
 
 
 def test_the_replicas_become_healthy(release):

@@ -6,10 +6,11 @@ import secrets
 
 import guide
 import pytest
-from cluster import until
 from pachd import Pachd
 from provider import USER
 from rendering import ROOT
+
+from cluster import until
 
 PAGE = ROOT / "docs/guides/management.md"
 AGENT = "muster-agent-0"

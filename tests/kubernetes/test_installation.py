@@ -2,9 +2,10 @@
 
 import guide
 import pytest
-from cluster import REPOSITORY, until
 from members import Members
 from release import PODS, identities
+
+from cluster import REPOSITORY, until
 
 
 @pytest.fixture

@@ -6,10 +6,11 @@ import time
 
 import guide
 import pytest
-from cluster import until
 from members import Members
 from release import CHECK, PODS, SERVERS, TIMEOUT
 from rendering import HERE, ROOT
+
+from cluster import until
 
 WORKERS = ["node-1", "node-2", "node-3"]
 # The manual's minute, and time for a busy machine.

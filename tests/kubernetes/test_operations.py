@@ -7,10 +7,11 @@ import re
 
 import guide
 import pytest
-from cluster import MUSTER, REPOSITORY, VERSION, until
 from members import Members
 from release import CHECK, PODS, SERVERS, TIMEOUT, Release, identities
 from rendering import CHART, HELM_3, ROOT, VALUES, guide_values
+
+from cluster import MUSTER, REPOSITORY, VERSION, until
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
 RELEASED_COMMIT = "f28f41b8"

@@ -6,10 +6,11 @@ import ssl
 
 import grpc
 import pytest
-from cluster import until
 from protobuf import encode
 from release import ONE_REPLICA
 from rendering import HELM_3
+
+from cluster import until
 
 
 def test_take_over_the_proxy(release):

@@ -9,12 +9,13 @@ import grpc
 import guide
 import pytest
 import yaml
-from cluster import until
 from members import Members
 from provider import Provider
 from regions import REGIONS, ROUTER, S3_ENDPOINT, Cloud
 from release import SERVERS, TIMEOUT, Release, identities
 from rendering import REGIONS_GUIDE, guide_values
+
+from cluster import until
 
 INSTALL = "### Install in three clusters"
 UPGRADE = "### Upgrade all regions"

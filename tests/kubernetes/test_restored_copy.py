@@ -10,9 +10,10 @@ from typing import NamedTuple
 
 import guide
 import pytest
-from cluster import until
 from members import Members
 from release import ONE_REPLICA, TIMEOUT, Release
+
+from cluster import until
 
 
 class Request(NamedTuple):

@@ -2,9 +2,10 @@
 
 import json
 
-from cluster import until
 from release import ONE_REPLICA, TIMEOUT
 from rendering import HELM_3
+
+from cluster import until
 
 
 def test_before_the_first_sync(release):

@@ -8,10 +8,11 @@ import subprocess
 
 import guide
 import pytest
-from cluster import until
 from members import Members
 from release import PODS, SERVERS, Release
 from rendering import ROOT
+
+from cluster import until
 
 RESTORED_KINDS = "serviceaccounts,secrets,configmaps,services,statefulsets"
 NODE_EXEC = shlex.split(os.environ.get("MUSTER_TEST_NODE_EXEC", ""))

@@ -235,7 +235,9 @@ def add_receivers(group, monitoring):
     ]
     password.write_text("a wrong password")
     group.run("receiver", "create", *office)
-    test = subprocess.run([group.muster, "receiver", "test", "office"], env=group.environment, capture_output=True)
+    test = subprocess.run(
+        [group.muster, "receiver", "test", "office"], env=group.environment, capture_output=True, check=False
+    )
     assert test.returncode == 1 and b"SMTP login failed with status 535" in test.stdout, test
     password.write_text(mail_server.PASSWORD)
     group.run("receiver", "create", *office, "--replace")

@@ -101,7 +101,7 @@ class Alertmanager:
         self.send("firing", alerts)
 
     def end(self, *alerts):
-        self.send("resolved", alerts, endsAt=datetime.datetime.now(datetime.timezone.utc).isoformat())
+        self.send("resolved", alerts, endsAt=datetime.datetime.now(datetime.UTC).isoformat())
 
     def receivers(self, labels):
         request(self.url, [{"labels": labels}])
@@ -130,7 +130,7 @@ def an_escalation_is_no_resolution(manager):
     warning = own("MusterClusterUnknown", cluster_id="lab", page="01A")
     manager.start(warning)
     annotations = {"summary": "cluster lab is unknown", "escalated": "it lasts"}
-    now = datetime.datetime.now(datetime.timezone.utc).isoformat()
+    now = datetime.datetime.now(datetime.UTC).isoformat()
     request(manager.url, [{"labels": warning, "annotations": annotations, "endsAt": now}])
     until("the title for Slack", lambda: "Escalated: cluster lab is unknown" in manager.webhook.titles)
 

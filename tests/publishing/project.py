@@ -17,7 +17,7 @@ NATIVE, FOREIGN = sorted(MACHINES, key=lambda name: MACHINES[name] != platform.m
 
 def attempt(*command, cwd=None, **variables):
     environment = os.environ | {name: str(value) for name, value in variables.items()}
-    return subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=600)
+    return subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=600, check=False)
 
 
 def run(*command, **options):

@@ -139,7 +139,7 @@ class Group:
             try:
                 url = f"http://127.0.0.1:{self.ops[at]}/readyz"
                 return urllib.request.urlopen(url, timeout=5).status == 200
-            except (urllib.error.URLError, OSError):
+            except urllib.error.URLError, OSError:
                 return False
 
         until(f"r{at} to be ready", ready)

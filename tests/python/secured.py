@@ -8,7 +8,6 @@ import sys
 import time
 
 import grpc
-
 from replicas import Group, until
 from walkthrough import SELF, adapter
 

@@ -6,7 +6,6 @@ Each request goes to another replica than the previous one. The leader is killed
 import sys
 
 import grpc
-
 from replicas import Group, until
 
 FAILED_PRECONDITION = grpc.StatusCode.FAILED_PRECONDITION

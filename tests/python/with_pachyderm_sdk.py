@@ -5,7 +5,6 @@ from pachyderm_sdk import Client
 from pachyderm_sdk.api import auth, enterprise, identity
 from pachyderm_sdk.errors import AuthServiceNotActivated
 
-
 CLUSTER = auth.Resource(type=auth.ResourceType.CLUSTER)
 
 

@@ -10,7 +10,6 @@ from python_pachyderm.proto.v2.identity import identity_pb2 as identity
 from python_pachyderm.proto.v2.license import license_pb2 as license_v2
 from python_pachyderm.proto.v2.license import license_pb2_grpc as license_grpc
 
-
 CLUSTER = auth.Resource(type=auth.CLUSTER)
 
 

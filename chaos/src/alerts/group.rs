@@ -119,7 +119,7 @@ impl<'a> Group<'a> {
             urls: vec!["https://receiver.example".to_owned()],
             min_severity: receiver.min_severity.into(),
             regions: Vec::from_iter(receiver.region.map(str::to_owned)),
-            selector: receiver.team.map(|team| format!("team={team}")).unwrap_or_default(),
+            selector: receiver.team.map_or_default(|team| format!("team={team}")),
             repeat_ms: if receiver.kind == ReceiverKind::Slack { 10 * MINUTE * 1000 } else { 0 },
             ..ReceiverSettings::default()
         };

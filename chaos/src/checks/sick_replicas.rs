@@ -47,7 +47,7 @@ impl Simulation {
     }
 
     fn impairment_of(&self, node: NodeIndex) -> Impairment {
-        self.replicas.get(node).map(|replica| replica.impairment).unwrap_or_default()
+        self.replicas.get(node).map_or_default(|replica| replica.impairment)
     }
 
     pub(crate) fn await_healthiest_leader(&mut self, election: Micros) -> Result<(), Violation> {

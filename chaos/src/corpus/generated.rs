@@ -80,7 +80,7 @@ impl<'a> Schema<'a> {
         let content = match field.r#type() {
             Type::Message => {
                 let message = self.messages.get(field.type_name());
-                message.map(|message| self.encode_message(message, depth + 1)).unwrap_or_default()
+                message.map_or_default(|message| self.encode_message(message, depth + 1))
             }
             Type::String => text_value(field.name()).into(),
             Type::Bytes => digest_of_token(0).to_vec(),

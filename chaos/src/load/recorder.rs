@@ -213,13 +213,11 @@ fn requested_operations(operation: &OperationKind, id: u64) -> Vec<RequestedOper
             one(op, &key, value)
         }),
         Some(Kind::RemoveLicenseAndClusters(_)) => one(Op::Clear, ALL_KEYS, RecordValue::default()),
-        Some(kind) => token_operation(&kind)
-            .map(|(op, digest, value)| {
-                let key = digest.and_then(token_key).unwrap_or_else(|| ALL_KEYS.to_owned());
-                let request = if returns_token(&kind) { None } else { request };
-                vec![(op, key, value, request)]
-            })
-            .unwrap_or_default(),
+        Some(kind) => token_operation(&kind).map_or_default(|(op, digest, value)| {
+            let key = digest.and_then(token_key).unwrap_or_else(|| ALL_KEYS.to_owned());
+            let request = if returns_token(&kind) { None } else { request };
+            vec![(op, key, value, request)]
+        }),
         None => Vec::new(),
     }
 }

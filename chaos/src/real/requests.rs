@@ -155,7 +155,7 @@ fn log_index(metadata: &MetadataMap) -> Option<u64> {
 }
 
 fn expiry_text(time: Option<prost_types::Timestamp>) -> String {
-    time.map(|time| time.seconds.to_string()).unwrap_or_default()
+    time.map_or_default(|time| time.seconds.to_string())
 }
 
 /// Whether an error is a rejection, a request that was not applied, or an unknown outcome.

@@ -214,8 +214,7 @@ impl From<PeerState> for hello::InfoResponse {
                 response.disk = id(disk.0);
                 response.token = token.0.to_vec();
                 response.list = list.to_vec();
-                response.reserved_group =
-                    reserved_group.map(|group| id(group.0)).unwrap_or_default();
+                response.reserved_group = reserved_group.map_or_default(|group| id(group.0));
             }
         }
         response

@@ -193,8 +193,8 @@ fn digest<'a>(word: &'a str, parts: impl IntoIterator<Item = &'a [u8]>) -> [u8; 
 
 fn halves(digest: [u8; 32]) -> [u128; 2] {
     let mut halves = [0; 2];
-    for (half, bytes) in halves.iter_mut().zip(digest.chunks_exact(16)) {
-        *half = bytes.iter().fold(0, |number, byte| (number << 8) | u128::from(*byte));
+    for (half, bytes) in halves.iter_mut().zip(digest.as_chunks().0) {
+        *half = u128::from_be_bytes(*bytes);
     }
     halves
 }

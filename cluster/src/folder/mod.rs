@@ -398,7 +398,7 @@ impl DataFolder {
     }
 
     fn group_text(&self) -> String {
-        self.identity.as_ref().map(|identity| identity.group.to_string()).unwrap_or_default()
+        self.identity.as_ref().map_or_default(|identity| identity.group.to_string())
     }
 
     /// The identity; `None` for a new folder.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::LogDisk;
 
@@ -54,7 +54,7 @@ impl SimDisk {
     }
 
     /// The disk after a crash: each unsynced sector has one of its contents since the last sync.
-    pub(super) fn crash(&self, rng: &mut impl Rng) -> SimDisk {
+    pub(super) fn crash(&self, rng: &mut impl RngExt) -> SimDisk {
         let inner = self.inner();
         let mut content = inner.synced.clone();
         if rng.random_bool(0.5) {

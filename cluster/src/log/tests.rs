@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::sim_disk::SimDisk;
@@ -64,7 +64,7 @@ fn apply_to_model(model: &mut LoadedLog, batch: &LogBatch) {
     }
 }
 
-fn random_batch(model: &LoadedLog, rng: &mut impl Rng) -> LogBatch {
+fn random_batch(model: &LoadedLog, rng: &mut impl RngExt) -> LogBatch {
     let mut batch = LogBatch { sync: rng.random_bool(0.8), ..LogBatch::default() };
     let mut last = model.compacted.index + model.entries.len() as u64;
     let mut floor = model.compacted.index;
@@ -285,7 +285,7 @@ fn a_crash_loses_no_acknowledged_batch_and_batches_are_atomic() {
     assert!(crashes_during_writes > 1500, "only {crashes_during_writes} crashes during a write");
 }
 
-fn write_until_failure(log: &mut FileLog, possible: &mut Vec<LoadedLog>, rng: &mut impl Rng) {
+fn write_until_failure(log: &mut FileLog, possible: &mut Vec<LoadedLog>, rng: &mut impl RngExt) {
     for _ in 0..40 {
         let mut next = possible.last().unwrap().clone();
         let (done, synced) = if next.entries.len() > 4 && rng.random_bool(0.2) {

@@ -32,7 +32,7 @@ pub(super) fn decompress(payload: &[u8]) -> Result<Bytes, FrameError> {
 
 #[cfg(test)]
 mod tests {
-    use rand::RngCore as _;
+    use rand::Rng as _;
 
     use super::*;
 

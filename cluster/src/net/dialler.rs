@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::io::{AsyncWriteExt, ReadHalf};
 use tokio::sync::Notify;
 use tokio::time::Instant;

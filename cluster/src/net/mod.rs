@@ -204,7 +204,7 @@ impl Peers {
             name: me.name.clone(),
             incarnation: options.incarnation,
             process: ProcessId(rand::random::<u64>().max(1)),
-            listener: options.listener.local_addr().map(|it| it.to_string()).unwrap_or_default(),
+            listener: options.listener.local_addr().map_or_default(|it| it.to_string()),
             tls: options.tls,
             dial_timeout: options.election_timeout / 2,
             resolver: CachingResolver::default(),

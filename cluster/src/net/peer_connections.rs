@@ -296,7 +296,7 @@ impl PeerConnections {
 
     /// Empty unless it is a peer.
     pub(super) fn addresses_of(&self, id: ReplicaId) -> Vec<String> {
-        self.read().peers.get(&id).map(|peer| peer.addresses.all()).unwrap_or_default()
+        self.read().peers.get(&id).map_or_default(|peer| peer.addresses.all())
     }
 
     /// The addresses of the members that have the `name` of a removed replica.

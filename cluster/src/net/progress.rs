@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rand::RngCore as _;
+use rand::Rng as _;
 use tokio::time::Instant;
 
 use super::send_queue::SendQueue;

@@ -248,7 +248,7 @@ pub fn create_group<M: StateMachine>(
 ) -> Result<Identity, OfflineError> {
     discard_unfinished(path)?;
     let is_leftover = |file: io::Result<DirEntry>| {
-        let name = file.map(|file| file.file_name()).unwrap_or_default();
+        let name = file.map_or_default(|file| file.file_name());
         let name = name.to_string_lossy();
         LEFTOVERS.contains(&name.strip_suffix(".new").unwrap_or(&name))
     };

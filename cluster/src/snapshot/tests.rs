@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::frames::FrameWriter;

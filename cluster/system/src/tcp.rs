@@ -129,7 +129,7 @@ impl CachingResolver {
     }
 
     fn cached(&self, place: &str) -> Vec<SocketAddr> {
-        self.lock().get(place).map(|known| known.addresses.clone()).unwrap_or_default()
+        self.lock().get(place).map_or_default(|known| known.addresses.clone())
     }
 
     /// The start of the lookup that is running for this name, and a notification of its end.

@@ -164,7 +164,7 @@ impl ConnectorStates {
 
         let is_same_error = error.is_some() && error == previous_error;
         let entry = Entry {
-            evidence: previous.filter(|_| is_same_error).map(|it| it.evidence).unwrap_or_default(),
+            evidence: previous.filter(|_| is_same_error).map_or_default(|it| it.evidence),
             version: connector.version,
             since: Instant::now(),
             // One more check follows soon, so that a moment's failure has no consequences.

@@ -202,7 +202,7 @@ async fn take_due_rotation_step(
     let identity = state.identity();
     let keys = identity.keys(key_use);
     let deadline = Instant::now() + NEW_KEY_TIMEOUT;
-    let kid = |key: Option<&SigningKey>| key.map(|key| key.kid.clone()).unwrap_or_default();
+    let kid = |key: Option<&SigningKey>| key.map_or_default(|key| key.kid.clone());
     let current_kid = kid(keys.current());
 
     // With a key that it cannot decrypt, the leader could not sign any token.

@@ -251,7 +251,7 @@ impl DeliveryTask {
         }
         count_attempt(receiver, attempt);
 
-        let error = result.as_ref().err().map(SendError::text).unwrap_or_default();
+        let error = result.as_ref().err().map_or_default(SendError::text);
         let is_known = receiver.results.iter().any(|it| it.url == *url && it.error == error);
         if result.is_err() && !is_known {
             let receiver = name_of(receiver);
@@ -279,7 +279,7 @@ impl DeliveryTask {
 }
 
 fn count_attempt(receiver: &ReceiverRecord, attempt: &Attempt) {
-    let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
+    let kind = receiver.settings.as_ref().map_or_default(ReceiverSettings::kind);
     let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
     let result = if attempt.result.is_ok() { "ok" } else { "error" };
     metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)

@@ -248,7 +248,7 @@ pub(super) async fn shared_addresses(server: &ServerContext, state: &State) -> V
     let connectors = server.connector_set(state);
     let asking =
         tokio::time::timeout(DIRECTORY_TIMEOUT, lockouts::in_directories(state, &connectors));
-    asking.await.map(|(found, _)| found).unwrap_or_default()
+    asking.await.map_or_default(|(found, _)| found)
 }
 
 pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {

@@ -375,7 +375,7 @@ impl replica_server::Replica for ReplicaService {
 
         self.transfer_leadership(target, call.deadline).await?;
         let leader = self.server.replica.group().status().leader;
-        let leader = leader.map(|leader| leader.to_string()).unwrap_or_default();
+        let leader = leader.map_or_default(|leader| leader.to_string());
         Ok(Response::new(TransferLeaderResponse { leader }))
     }
 
@@ -464,7 +464,7 @@ fn member(it: GroupMemberStatus) -> MemberStatus {
         matched_index: it.matched,
         last_contact_ms: it.contact_age.map(millis),
         voter: it.is_voter,
-        waits: it.promotion_blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+        waits: it.promotion_blocker.map_or_default(|blocker| blocker.to_string()),
         round_trip_us: it.round_trip.and_then(|time| u64::try_from(time.as_micros()).ok()),
         contact: contact(it.contact).into(),
     }

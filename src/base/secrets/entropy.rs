@@ -3,14 +3,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use rand::rngs::OsRng;
-use rand::{RngCore as _, TryRngCore as _};
+use rand::rngs::SysRng;
+use rand::{Rng as _, TryRng as _};
 
 /// Bytes from the operating system's random source. A generator in memory would repeat its output
 /// in two copies of a virtual machine.
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    if OsRng.try_fill_bytes(&mut bytes).is_err() {
+    if SysRng.try_fill_bytes(&mut bytes).is_err() {
         // Only kernels without the system call fail; `rand::rng` is seeded from another source
         // there.
         rand::rng().fill_bytes(&mut bytes);

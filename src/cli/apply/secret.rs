@@ -26,10 +26,7 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn of(file: &Path) -> Directory {
-        Directory {
-            path: file.parent().map(Path::to_owned).unwrap_or_default(),
-            ..Directory::default()
-        }
+        Directory { path: file.parent().map_or_default(Path::to_owned), ..Directory::default() }
     }
 
     fn read(&self, file: &Path) -> Result<String, String> {

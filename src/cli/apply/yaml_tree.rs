@@ -145,6 +145,14 @@ impl<'de> Visitor<'de> for AnyValue {
         Ok(Parsed::Plain(value.into()))
     }
 
+    fn visit_i128<E>(self, _: i128) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Value::Null))
+    }
+
+    fn visit_u128<E>(self, _: u128) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Value::Null))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Parsed, E> {
         Ok(Parsed::Plain(value.into()))
     }

@@ -246,7 +246,7 @@ impl Server {
     }
 
     pub(crate) fn known_replicas(&self) -> KnownReplicas {
-        self.found.as_ref().map(|found| found.known.clone()).unwrap_or_default()
+        self.found.as_ref().map_or_default(|found| found.known.clone())
     }
 
     /// Such as `grpcs://muster.example:31650 (context production)`.

@@ -21,7 +21,7 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
         ("period", format!("{since} to {until}")),
         ("clusters", count_text(report)),
         ("muster", or_dash(&report.muster.as_ref().and_then(muster_text).unwrap_or_default())),
-        ("license", or_dash(&license.map(license_text).unwrap_or_default())),
+        ("license", or_dash(&license.map_or_default(license_text))),
     ]);
     let clusters = Table::of(&report.clusters)
         .column("ID", |it| &it.id)

@@ -22,7 +22,8 @@ pub(crate) fn open_error(path: &str, error: &io::Error) -> String {
 /// Go's message for invalid base64.
 pub(crate) fn base64_error(error: &DecodeError) -> String {
     let place = match error {
-        DecodeError::InvalidByte(place, _) | DecodeError::InvalidLastSymbol(place, _) => *place,
+        DecodeError::InvalidByte(place, _)
+        | DecodeError::InvalidLastSymbol { offset: place, .. } => *place,
         DecodeError::InvalidLength(length) => *length,
         DecodeError::InvalidPadding => return "illegal base64 padding".to_owned(),
     };

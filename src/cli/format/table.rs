@@ -29,7 +29,7 @@ impl<T: Copy> Table<T> {
 
     /// A column whose value some items lack.
     pub fn optional<C: Display>(self, heading: &str, cell: impl Fn(T) -> Option<C>) -> Table<T> {
-        self.column(heading, |item| cell(item).map(|value| value.to_string()).unwrap_or_default())
+        self.column(heading, |item| cell(item).map_or_default(|value| value.to_string()))
     }
 
     /// Adds a row that has only its first and its last cell. All columns must exist.

@@ -115,7 +115,7 @@ fn property_lines(
     lines.push(("alert", incident.alert.clone()));
     lines.push(("opened", with_age(incident.opened_at.as_ref())));
     if let Some(given) = &incident.acknowledgement {
-        let by = given.principal.as_ref().map(|name| format!(" by {name}")).unwrap_or_default();
+        let by = given.principal.as_ref().map_or_default(|name| format!(" by {name}"));
         lines.push(("acknowledged", with_age(given.time.as_ref()) + &by));
         lines.push(("note", given.note.clone()));
     }

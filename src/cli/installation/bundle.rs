@@ -48,7 +48,7 @@ impl Bundle {
 
     /// Empty if there is no such file.
     pub(super) fn text(&self, name: &str) -> String {
-        let content = self.files.get(name).map(Vec::as_slice).unwrap_or_default();
+        let content = self.files.get(name).map_or_default(Vec::as_slice);
         muster_text::read_from(content).unwrap_or_default()
     }
 

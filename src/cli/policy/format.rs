@@ -67,7 +67,7 @@ pub(crate) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
         lines.push(("affects", "no cluster".to_owned()));
     }
 
-    let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
+    let effects = plan.effects.as_ref().map_or_default(effects::text);
     format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
 }
 

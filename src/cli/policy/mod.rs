@@ -181,7 +181,7 @@ impl Create {
             .hint("add --for or --until, or use muster policy update --permanent")
             .exit(Exit::Usage));
         }
-        let dropped = stored.map(|stored| dropped_settings(stored, &policy)).unwrap_or_default();
+        let dropped = stored.map_or_default(|stored| dropped_settings(stored, &policy));
         if !dropped.is_empty() {
             // The question follows with the plan.
             output::write_stderr_line(&format!(
@@ -258,7 +258,7 @@ async fn require_registered(
     new: &AccessPolicy,
     force: bool,
 ) -> Result<(), Failure> {
-    let known = old.map(|old| ClusterChoice::of(&old.selector).ids).unwrap_or_default();
+    let known = old.map_or_default(|old| ClusterChoice::of(&old.selector).ids);
     let mut added = ClusterChoice::of(&new.selector).ids;
     added.retain(|id| !force && !known.contains(id));
     match no_match::unknown_ids(server, &added).await.pop() {

@@ -36,7 +36,7 @@ pub(super) fn settings(receiver: &NotificationReceiver) -> Settings {
         ("selector", labels),
         (
             if is_watchdog { "ping every" } else { "remind every" },
-            repeat.map(format_duration).unwrap_or_default(),
+            repeat.map_or_default(format_duration),
         ),
         ("sender", receiver.email_from.clone()),
         ("recipients", receiver.email_to.join(",")),
@@ -111,9 +111,7 @@ fn url_table(response: &ListReceiversResponse, urls_max: usize) -> Table<UrlRow<
         .column("FAILED", |it| once(it, &it.status.failed.len().to_string()))
         .column("LAST RESULT", |it| last_result(it.status, it.url, response.time.as_ref()))
         .column("URL", |it| it.url)
-        .column("CLUSTERS", |it| {
-            once(it, &it.status.clusters.map(|it| it.to_string()).unwrap_or_default())
-        })
+        .column("CLUSTERS", |it| once(it, &it.status.clusters.map_or_default(|it| it.to_string())))
 }
 
 /// The time between two reminders or signs of life, if there are any.

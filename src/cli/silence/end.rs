@@ -64,7 +64,7 @@ impl End {
         let request = EndSilenceRequest {
             name,
             clusters: cluster,
-            author: author.map(principal).unwrap_or_default(),
+            author: author.map_or_default(principal),
             ..request
         };
         if request.clusters.is_empty() {

@@ -258,7 +258,7 @@ impl UserArgs {
         };
         let checklist = checklist.as_ref();
         self.remote.output.print(
-            || description(found) + checklist.map(Checklist::text).unwrap_or_default().as_str(),
+            || description(found) + checklist.map_or_default(Checklist::text).as_str(),
             || description_json(found, checklist),
         )?;
         if found.ends_no_access {
@@ -495,7 +495,7 @@ fn description_json<'a>(
     found: &'a DescribeLockResponse,
     checklist: Option<&'a Checklist>,
 ) -> DescriptionJson<'a> {
-    let status = found.status.as_ref().map(status_json).unwrap_or_default();
+    let status = found.status.as_ref().map_or_default(status_json);
     let clusters = found.clusters.iter();
     let clusters = clusters.map(|it| ClusterJson {
         id: &it.id,

@@ -80,7 +80,7 @@ impl List {
         let now = loop {
             let request = ListSessionsRequest {
                 user: self.user.clone().unwrap_or_default(),
-                after_id: sessions.last().map(|it| it.id.clone()).unwrap_or_default(),
+                after_id: sessions.last().map_or_default(|it| it.id.clone()),
             };
             let page = server.call(server.provider().list_sessions(request)).await;
             let page = page.map_err(|status| {

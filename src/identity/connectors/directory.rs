@@ -147,9 +147,7 @@ impl KnownAccount {
             other_names: account.other_names.clone(),
             user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }
                 .to_owned(),
-            email: current_address(account)
-                .map(|address| address.email.clone())
-                .unwrap_or_default(),
+            email: current_address(account).map_or_default(|address| address.email.clone()),
         }
     }
 }

@@ -277,7 +277,7 @@ impl JobConnector {
     fn check_claims(&self, claims: &Value) -> Result<(), JobRefusal> {
         for RequiredClaim { name, values } in &self.required {
             let claim = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) };
-            if !claim.map(texts).unwrap_or_default().iter().any(|value| values.contains(value)) {
+            if !claim.map_or_default(texts).iter().any(|value| values.contains(value)) {
                 let received = claim.map_or_else(|| "no such claim".to_owned(), Value::to_string);
                 return Err(JobRefusal::Mismatch { claim: name.clone(), received });
             }

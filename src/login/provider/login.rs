@@ -302,7 +302,7 @@ impl Provider {
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
 
-        let address = result.as_ref().map(|identity| identity.email.clone()).unwrap_or_default();
+        let address = result.as_ref().map_or_default(|identity| identity.email.clone());
         let result = self.restrict(view, login, &connector, result, browser).await;
         let mut identity = view.check_denial(&login.request, &address, result)?;
         self.enforce_max_age(view, &login.request, &connector, &mut identity)?;
@@ -403,7 +403,7 @@ impl Provider {
     ) -> Result<SignedIn, LoginError> {
         let (cookie, session) =
             self.renew_session(view, login, &grant, session_end, browser)?.unzip();
-        grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
+        grant.session_id = session.as_ref().map_or_default(|it| it.id.clone());
         let response = self.issue_code(view, login, grant, session, browser).await?;
         Ok(SignedIn { response, session: cookie.unwrap_or_default() })
     }

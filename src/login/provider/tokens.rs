@@ -138,8 +138,7 @@ impl TokenRequest<'_> {
     /// The client ID, which is not verified; empty if absent.
     pub fn client_id(&self) -> String {
         client_auth::parse_credentials(self.authorization, self.form)
-            .map(|it| it.client_id)
-            .unwrap_or_default()
+            .map_or_default(|it| it.client_id)
     }
 }
 

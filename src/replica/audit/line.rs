@@ -69,7 +69,7 @@ impl AuditLine {
             refusal: record.refusal.clone(),
             request_id: record.request_id.clone(),
             count: record.count,
-            previous: self.previous.map(hex::encode).unwrap_or_default(),
+            previous: self.previous.map_or_default(hex::encode),
             hash: hex::encode(&record.hash),
         };
         // Never fails for strings and numbers.

@@ -37,7 +37,7 @@ enum ClockState {
 
 impl ClockState {
     fn of(member: &MemberHealth) -> ClockState {
-        let report = member.observations.as_ref().map(|own| own.clock).unwrap_or_default();
+        let report = member.observations.as_ref().map_or_default(|own| own.clock);
         match report {
             ClockReport { is_skewed: false, is_unsteady: false } => ClockState::Synchronized,
             ClockReport { is_skewed: true, is_unsteady: false } => ClockState::SteadySkewed,

@@ -321,7 +321,7 @@ impl Replica {
         let own = MemberHealth {
             id: status.me,
             name: self.name().to_owned(),
-            ..me.map(MemberHealth::new).unwrap_or_default()
+            ..me.map_or_default(MemberHealth::new)
         };
         let contacts = status.members.iter().map(|it| (it.member.id, it.contact));
         own.with_report(self.known_problems(), ContactReport::new(contacts))

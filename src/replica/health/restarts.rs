@@ -43,7 +43,7 @@ impl Evidence {
     fn describe(&self, id: ReplicaId, shortfall: &Shortfall<ReplicaId>) -> String {
         let end = |id: ReplicaId| {
             let member = self.members.iter().find(|member| member.id == id);
-            member.map(MemberHealth::link_end).unwrap_or_default()
+            member.map_or_default(MemberHealth::link_end)
         };
         let links::LinkEnd { name, peer_address } = end(id);
         match shortfall {

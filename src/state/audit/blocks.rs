@@ -143,7 +143,7 @@ fn starts_block(record: &AuditRecord) -> bool {
 }
 
 fn pack(records: Vec<AuditRecord>) -> AuditBlock {
-    let last_hash = records.last().map(|record| record.hash.clone()).unwrap_or_default();
+    let last_hash = records.last().map_or_default(|record| record.hash.clone());
     let encoded = AuditRecords { records, are_displaced: false }.encode_to_vec();
     let compressed = lz4_flex::block::compress_prepend_size(&encoded).into_boxed_slice().into();
     AuditBlock { compressed, last_hash }

@@ -69,7 +69,7 @@ impl ChainLink {
 }
 
 pub fn hash(previous: &Digest, record: &AuditRecord) -> Digest {
-    let AuditRecord { sequence, time_us, index, count, hash: _, .. } = record;
+    let AuditRecord { sequence, time_us, index, count, .. } = record;
     let texts = [
         &record.principal,
         &record.peer,

@@ -78,7 +78,7 @@ impl<'a> DirectoryView<'a> {
 
     /// The default if the connector's directory has never been followed.
     pub fn directory_status(self, connector: &str) -> DirectoryStatus {
-        self.directory(connector).map(|directory| directory.status.clone()).unwrap_or_default()
+        self.directory(connector).map_or_default(|directory| directory.status.clone())
     }
 }
 

@@ -72,7 +72,7 @@ struct ShortGap(u16);
 
 impl ShortGap {
     fn new(milliseconds: u32) -> ShortGap {
-        let shift = (u32::BITS - milliseconds.leading_zeros()).saturating_sub(11);
+        let shift = milliseconds.bit_width().saturating_sub(11);
         ShortGap(saturating_cast::<u16>((milliseconds >> shift) | (shift << 11)))
     }
 

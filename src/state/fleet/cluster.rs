@@ -173,7 +173,7 @@ impl Cluster {
 
     /// The labels that operators and the agent set, ordered by key.
     pub fn labels(&self) -> BTreeMap<String, String> {
-        let mut labels = self.report.as_ref().map(|it| it.labels.clone()).unwrap_or_default();
+        let mut labels = self.report.as_ref().map_or_default(|it| it.labels.clone());
         labels.extend(self.attributes.iter().flat_map(|it| it.labels.clone()));
         labels
     }
@@ -216,8 +216,8 @@ impl Cluster {
 
     pub(crate) fn counted_by(&self) -> CountedBy {
         CountedBy {
-            region: self.shared_region().map(Arc::clone).unwrap_or_default(),
-            tier: self.attributes.as_ref().map(|it| Arc::clone(&it.tier)).unwrap_or_default(),
+            region: self.shared_region().map_or_default(Arc::clone),
+            tier: self.attributes.as_ref().map_or_default(|it| Arc::clone(&it.tier)),
             status: self.health.status,
             in_maintenance: self.health.in_maintenance,
             muted: self.is_muted(),

@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     fn change_other_secrets(&mut self, change: impl FnOnce(&mut OtherSecrets)) {
-        let mut other = self.other_secrets.take().map(|it| *it).unwrap_or_default();
+        let mut other = self.other_secrets.take().map_or_default(|it| *it);
         change(&mut other);
         self.other_secrets = other.boxed();
     }

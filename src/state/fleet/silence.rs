@@ -185,7 +185,7 @@ impl Silence {
             is_waiting: self.is_waiting(),
             start_us: self.start().as_micros(),
             end_us: self.end().map_or(0, LogTime::as_micros),
-            schedule: self.schedule().map(|it| it.cron.clone()).unwrap_or_default(),
+            schedule: self.schedule().map_or_default(|it| it.cron.clone()),
             duration_us: self.schedule().map_or(0, |it| it.duration.to_micros()),
             time_zone: self.time_zone().to_owned(),
         }

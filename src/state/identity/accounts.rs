@@ -73,7 +73,7 @@ impl<'a> AccountRef<'a> {
     }
 
     pub fn of_row(account: &'a Account) -> AccountRef<'a> {
-        account.key.as_ref().map(AccountRef::of_id).unwrap_or_default()
+        account.key.as_ref().map_or_default(AccountRef::of_id)
     }
 
     /// `CONNECTOR:USER_ID`, as administrators see and type it.

@@ -86,8 +86,8 @@ impl IdentityState {
             }
             Some(renewed) => BrowserSession {
                 id: grant.session_id.clone(),
-                client_ids: known.map(|it| it.client_ids.clone()).unwrap_or_default(),
-                grant_ids: known.map(|it| it.grant_ids.clone()).unwrap_or_default(),
+                client_ids: known.map_or_default(|it| it.client_ids.clone()),
+                grant_ids: known.map_or_default(|it| it.grant_ids.clone()),
                 earlier_ids: known.unwrap_or(renewed).earlier_ids.clone(),
                 ..renewed.clone()
             }

@@ -226,7 +226,7 @@ impl Incidents {
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
     /// Returns the receivers that are new.
     pub(crate) fn address(&mut self, id: u64, receivers: ReceiverSet) -> ReceiverSet {
-        let new = self.get(id).map(|it| receivers.without(it.audience())).unwrap_or_default();
+        let new = self.get(id).map_or_default(|it| receivers.without(it.audience()));
         if !new.is_empty() {
             self.queue_from_last_start(id, new);
         }

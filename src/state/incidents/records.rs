@@ -60,7 +60,7 @@ impl IncidentUpdate {
         };
         IncidentUpdate {
             change: record.change(),
-            event: record.event.map(Event::load).unwrap_or_default(),
+            event: record.event.map_or_default(Event::load),
             addressed: ReceiverSet(record.addressed),
             pending: ReceiverSet(record.pending),
             page: record.page,

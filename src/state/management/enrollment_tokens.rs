@@ -142,7 +142,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
     const ACCESS: AccessRule = ADMINISTRATOR;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(token_name(&self.token.as_ref().map(|token| id_of(&token.digest)).unwrap_or_default()))
+        Some(token_name(&self.token.as_ref().map_or_default(|token| id_of(&token.digest))))
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {

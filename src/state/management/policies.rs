@@ -333,7 +333,7 @@ impl ReplicatedCommand for SetAccessPolicy {
             .end()
             .and_then(LogTime::to_proto)
             .and_then(|end| muster_text::format_time(end.seconds, 0));
-        let until = end.map(|end| format!(" until {end}")).unwrap_or_default();
+        let until = end.map_or_default(|end| format!(" until {end}"));
         Some(format!(
             "[{}]{scope}{until} in {clusters} for {}",
             roles.join(", "),

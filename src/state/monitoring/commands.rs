@@ -96,7 +96,7 @@ impl ReplicatedCommand for DeclareOutage {
     const ACCESS: AccessRule = FLEET_CHANGE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        let region = self.outage.as_ref().map(|it| it.region.as_str()).unwrap_or_default();
+        let region = self.outage.as_ref().map_or_default(|it| it.region.as_str());
         Some(if region.is_empty() { "outage".to_owned() } else { format!("outage:{region}") })
     }
 

@@ -93,7 +93,7 @@ impl ReplicatedCommand for RedeemCode {
 fn is_user_locked_or_revoked(state: &State, code: &CodeRecord) -> bool {
     let locks = state.management.locks();
     let grant = code.grant.as_ref();
-    let user = grant.map(user_of).unwrap_or_default();
+    let user = grant.map_or_default(user_of);
     let issued = code.issued();
 
     grant.is_some_and(|grant| locks.is_account_locked(AccountRef::of_grant(grant)))

@@ -45,7 +45,7 @@ impl ReplicatedCommand for RecordRefusal {
         state.require(Feature::Accounts)?;
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
-        let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
+        let key = self.account.as_ref().map_or_default(AccountRef::of_id);
         // A locked person may have come with another account, which the lock must then cover, too.
         let user = UserName::of_address(&self.email).into_principal();
         state.account_handler().extend_lock(&user, key.to_id());

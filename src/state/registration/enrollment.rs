@@ -147,7 +147,7 @@ fn new_enrollment<'a>(
 impl Enrollment<'_> {
     /// The ID of the enrollment token, which is empty without a token.
     fn token_id(&self) -> String {
-        self.token.as_ref().map(|token| id_of(&token.digest)).unwrap_or_default()
+        self.token.as_ref().map_or_default(|token| id_of(&token.digest))
     }
 
     /// Whether a token that was used before enrolls a registered cluster again.

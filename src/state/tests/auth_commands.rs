@@ -40,11 +40,7 @@ impl ScriptLine<'_> {
                 subject: self.word(1),
                 token_digest: token_digest(&self.text("token")),
                 ttl_seconds: self.number("ttl").unwrap_or(1000),
-                login_digest: self
-                    .values
-                    .get("login")
-                    .map(|it| token_digest(it))
-                    .unwrap_or_default(),
+                login_digest: self.values.get("login").map_or_default(|it| token_digest(it)),
                 groups: self.claim(),
                 id_token_issued_us: self.number("iat").unwrap_or(0) * 1_000_000,
             }),
@@ -69,11 +65,7 @@ impl ScriptLine<'_> {
             "rotate" => Kind::RotateRootToken(RotateRootToken {
                 token_digest: token_digest(&self.word(1)),
                 at_once: self.count_or_zero("once"),
-                configured_digest: self
-                    .values
-                    .get("file")
-                    .map(|it| token_digest(it))
-                    .unwrap_or_default(),
+                configured_digest: self.values.get("file").map_or_default(|it| token_digest(it)),
             }),
             "bind" => Kind::ModifyRoleBinding(ModifyRoleBinding {
                 resource: Some(self.resource()),

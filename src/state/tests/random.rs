@@ -10,7 +10,7 @@ use muster_state::auth::principal::ROOT;
 use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{ScriptReplica, command};
 

@@ -173,7 +173,7 @@ pub(crate) async fn keys_for_writing(
 ) -> Result<BackupKeys, Failure> {
     let response = server.call(server.backup().list(ListBackupsRequest {})).await;
     // A caller who may not ask gets the reason from the request for the snapshot.
-    let id = response.map(|list| list.key_id).unwrap_or_default();
+    let id = response.map_or_default(|list| list.key_id);
     let keys = files.read_or_find(&id)?;
     if keys.id().is_none() && !id.is_empty() {
         return Err(Failure::new("nothing was written, because it would not be encrypted")
@@ -270,7 +270,7 @@ impl Source {
         };
 
         if found.is_empty() {
-            let group = self.group.as_ref().map(|it| format!(" of group {it}")).unwrap_or_default();
+            let group = self.group.as_ref().map_or_default(|it| format!(" of group {it}"));
             let what = format!("there is no backup{what}{group} in {}", self.from);
             return Err(Failure::new(what).hint("muster backup list"));
         }

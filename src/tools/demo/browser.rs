@@ -98,7 +98,7 @@ impl Browser {
             (AUTHORIZATION, format!("Bearer {token}")),
             (CONTENT_TYPE, "application/json".to_owned()),
         ];
-        let body = body.map(|value| value.to_string()).unwrap_or_default();
+        let body = body.map_or_default(|value| value.to_string());
         json_of(self.send(method, url, &headers, body).await?).await
     }
 
@@ -131,5 +131,5 @@ async fn json_of(mut response: Response) -> Result<Value, Failure> {
 /// The value of a parameter in a query or a form; empty if it is missing.
 pub(super) fn parameter(encoded: &[u8], name: &str) -> String {
     let found = form_urlencoded::parse(encoded).find(|(key, _)| key == name);
-    found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+    found.map_or_default(|(_, value)| value.into_owned())
 }

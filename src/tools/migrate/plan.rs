@@ -194,7 +194,7 @@ impl Planner {
     fn own_registration(&mut self, source: &mut ServerData) -> Result<(), PlanError> {
         let id = source.own_id.take().unwrap_or_else(|| OWN_ID.to_owned());
         let at = source.clusters.iter().position(|cluster| cluster.id == id);
-        let mut registration = at.map(|at| source.clusters.remove(at)).unwrap_or_default();
+        let mut registration = at.map_or_default(|at| source.clusters.remove(at));
         // Only the server itself uses this address and this secret.
         OWN_ADDRESS.clone_into(&mut registration.address);
         if registration.secret.is_empty() {

@@ -123,7 +123,7 @@ impl StateBuilder {
         let issuer = self.state.identity().config().map_or("", |config| config.issuer.as_str());
         let checked =
             validation::check_connector(connector.clone(), &self.connectors, Some(&self.key));
-        checked.map(|checked| checked.warnings(issuer)).unwrap_or_default()
+        checked.map_or_default(|checked| checked.warnings(issuer))
     }
 
     pub(crate) fn set_ids(&mut self, cluster: String, deployment: String) -> Result<(), String> {

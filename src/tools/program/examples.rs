@@ -108,7 +108,7 @@ pub(crate) fn add(command: Command, path: &str) -> Command {
         return command;
     }
 
-    let earlier = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    let earlier = command.get_after_help().map_or_default(|text| format!("{text}\n\n"));
     command.after_help(format!("{earlier}Examples:\n  muster {}", examples.join("\n  muster ")))
 }
 

@@ -76,6 +76,6 @@ fn described(program: &Command, names: &[&str]) -> String {
 
 /// The first sentence of a command's description.
 pub(crate) fn summary(command: &Command) -> String {
-    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let about = command.get_about().map_or_default(ToString::to_string);
     about.split(". ").next().unwrap_or_default().to_owned()
 }

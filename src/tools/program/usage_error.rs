@@ -86,7 +86,7 @@ fn suggest_commands(error: &mut clap::Error, program: &Command, words: &[String]
 /// For a flag that is no mere typing error, shows the flags and examples of the command. clap would
 /// suggest an unrelated flag, such as `--server` for `--user`.
 fn suggest_flags(error: &mut clap::Error, command: &Command) {
-    let text_of = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let text_of = |kind| error.get(kind).map_or_default(ToString::to_string);
     let unknown = text_of(ContextKind::InvalidArg);
     let similar = text_of(ContextKind::SuggestedArg);
     let is_typing_error = similar.starts_with(&unknown)
@@ -123,7 +123,7 @@ fn suggest_examples(error: &mut clap::Error, command: &Command) {
 }
 
 fn examples(command: &Command) -> Vec<StyledStr> {
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let help = command.get_after_help().map_or_default(ToString::to_string);
     let lines = help.lines().map(str::trim).filter(|line| line.starts_with("muster "));
     lines.map(|example| format!("for example: {example}").into()).collect()
 }

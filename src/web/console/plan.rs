@@ -70,9 +70,9 @@ impl Plan {
 
     /// `base` is what else must not change before the confirmation.
     pub(super) fn of(effects: Option<&Effects>, base: &[u8]) -> Plan {
-        let (stable, numbers) = effects.map(to_confirm).unwrap_or_default();
+        let (stable, numbers) = effects.map_or_default(to_confirm);
         let digest = Sha256::new_with_prefix(base).chain_update(stable.encode_to_vec());
-        let lines = effects.map(muster_views::effects::lines).unwrap_or_default();
+        let lines = effects.map_or_default(muster_views::effects::lines);
         Plan { lines, digest: hex::encode(digest.finalize()), numbers, ..Plan::default() }
     }
 

@@ -85,7 +85,7 @@ fn form(context: &RequestContext, next: &str, error: Option<&Status>) -> HttpRes
         next,
         provider_url: has_provider.then(|| url("/console/sign-in/provider", &[("next", next)])),
         notice: context.take_notice(),
-        error: error.map(|status| explain(context, status)).unwrap_or_default(),
+        error: error.map_or_default(|status| explain(context, status)),
     };
     context.respond(error.map_or(StatusCode::OK, http_status::of), page.render())
 }

@@ -69,7 +69,7 @@ fn parse(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, String>
             // The search takes several times as long as the parser.
             let value = serde_json::from_slice(json.get(..INLINE_BYTES_MAX).unwrap_or(json)).ok();
             let field = value.and_then(|value| invalid_field(descriptor, &value));
-            let place = field.map(|field| format!(" in the field {field}")).unwrap_or_default();
+            let place = field.map_or_default(|field| format!(" in the field {field}"));
             let error: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
             format!("invalid JSON for {}{place}: {error}", descriptor.full_name())
         })?;

@@ -120,5 +120,5 @@ pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
     let location = locations.flat_map(|it| &it.location).find(|it| it.path == path);
     let text =
         location.and_then(|it| it.leading_comments.as_ref().or(it.trailing_comments.as_ref()));
-    text.map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")).unwrap_or_default()
+    text.map_or_default(|text| text.split_whitespace().collect::<Vec<_>>().join(" "))
 }

@@ -276,7 +276,7 @@ impl ProviderRequest {
         let (peer, forwarded) = client_addresses(&self.http);
         let rules = self.server.context.limits.address_rules();
         let client = peer.map(|peer| rules.forwarded_address(peer.to_canonical(), &forwarded));
-        client.map(display_network).unwrap_or_default()
+        client.map_or_default(display_network)
     }
 
     /// The headers whose values are text.

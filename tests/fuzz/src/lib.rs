@@ -120,7 +120,6 @@ fn sample_at(samples: &[Vec<u8>], which: u16) -> &[u8] {
 ///
 /// # Panics
 /// If there are none.
-#[expect(clippy::expect_used, reason = "a test cannot run without its samples")]
 pub fn samples(kind: &str) -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("samples").join(kind);
     let mut files: Vec<PathBuf> = fs::read_dir(&folder)

@@ -1,7 +1,7 @@
 //! The console's edit forms start from the stored object. The tests send them as a browser does.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use regex_lite::Regex;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;

@@ -36,7 +36,7 @@ const WORDS: [&str; 20] = [
 ];
 
 fn arbitrary_text(random: &mut StdRng) -> String {
-    let words: Vec<&str> = WORDS.choose_multiple(random, 7).copied().collect();
+    let words: Vec<&str> = WORDS.sample(random, 7).copied().collect();
     words.join(" ")
 }
 

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
+use std::{env, thread};
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -36,9 +36,9 @@ impl Azurite {
             return None;
         }
         let (folder, port) = (tempfile::tempdir().unwrap(), ports::free());
-        let mut command = Command::new(place.join("node"));
-        command.env_clear().env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
-        command.current_dir(folder.path()).arg(place.join("node_modules/.bin/azurite-blob"));
+        let mut command = Command::new(place.join("node_modules/.bin/azurite-blob"));
+        command.current_dir(folder.path()).env_clear().env("PATH", env::var_os("PATH").unwrap());
+        command.env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string()]);
         command.args(["--inMemoryPersistence", "--disableTelemetry"]);
         let process = Process::spawn("azurite", &mut command, &folder.path().join("log"));

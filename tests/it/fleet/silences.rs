@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost_types::Timestamp;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::api::console_forms::{Visitor, between};
@@ -203,8 +203,7 @@ fn random_creation(random: &mut StdRng, operator: &Operator) -> (String, PlainSi
     };
 
     let count = random.random_range(1..=2);
-    let ids: Vec<String> =
-        CLUSTERS.choose_multiple(random, count).map(|id| (*id).to_owned()).collect();
+    let ids: Vec<String> = CLUSTERS.sample(random, count).map(|id| (*id).to_owned()).collect();
     let is_maintenance = random.random();
     let arguments = format!("{} {times} --maintenance={is_maintenance}", ids.join(" "));
     let clusters = ids.into_iter().collect();

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use muster_pachyderm::auth_v2::WhoAmIRequest;
 use muster_pachyderm::license_v2::HeartbeatRequest;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinHandle;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status};

@@ -135,7 +135,7 @@ impl BrowserResponse {
     pub(crate) fn query_parameter(&self, name: &str) -> String {
         let url = Url::parse(&self.location).unwrap_or_else(|error| panic!("{error}: {self:?}"));
         let found = url.query_pairs().find(|(key, _)| key == name);
-        found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+        found.map_or_default(|(_, value)| value.into_owned())
     }
 }
 
@@ -198,7 +198,7 @@ async fn send_request(
 ) -> (String, String) {
     let to = (url.host_str().unwrap(), url.port_or_known_default().unwrap());
     let mut stream = TcpStream::connect(to).await.unwrap();
-    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = url.query().map_or_default(|query| format!("?{query}"));
     let method = if form.is_some() { "POST" } else { "GET" };
     let form = form.unwrap_or_default();
     let mut request = format!(

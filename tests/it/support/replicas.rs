@@ -58,7 +58,7 @@ fn create_backup_folder(command: &Command) {
     if let Some(folder) =
         folder.filter(|folder| !folder.contains("://") && !folder.starts_with("/proc/"))
     {
-        let base = command.get_current_dir().map(PathBuf::from).unwrap_or_default();
+        let base = command.get_current_dir().map_or_default(PathBuf::from);
         drop(fs::create_dir(base.join(folder)));
     }
 }

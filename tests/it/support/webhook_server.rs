@@ -146,7 +146,7 @@ impl WebhookServer {
                 state.held.push(stream);
                 return;
             };
-            let wait = retry_after.map(|it| format!("retry-after: {it}\r\n")).unwrap_or_default();
+            let wait = retry_after.map_or_default(|it| format!("retry-after: {it}\r\n"));
             let length = body.len();
             let response =
                 format!("HTTP/1.1 {status} Status\r\n{wait}content-length: {length}\r\n\r\n{body}");

@@ -54,7 +54,7 @@ impl AuthService {
         let resource = Resource::from_proto(&resource_record(&resource)).ok();
         let binding = self.admission.search(&call, move |search| {
             let found = resource.and_then(|resource| state.auth().bindings().get(&resource));
-            found.map(|binding| binding_message(search, binding)).unwrap_or_default()
+            found.map_or_default(|binding| binding_message(search, binding))
         });
         Ok(GetRoleBindingResponse { binding: Some(binding.await?) })
     }

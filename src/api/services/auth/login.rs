@@ -19,7 +19,7 @@ impl AuthService {
         _: Request<GetOidcLoginRequest>,
     ) -> Result<GetOidcLoginResponse, Status> {
         let client = call.origin.client();
-        let address = client.map(display_network).unwrap_or_default();
+        let address = client.map_or_default(display_network);
         let login = LoginFlow(self.server).start_login(address, call.deadline).await;
         let login = login.map_err(|error| {
             let is_configured = !matches!(error, LoginFlowError::NotConfigured);

@@ -59,7 +59,7 @@ fn command(request: &SetAttributesRequest, now: LogTime) -> Result<SetClusterAtt
         maintenance_name: name.clone(),
         maintenance_reason: reason.clone(),
         muted: request.muted,
-        filter: request.filter.as_ref().map(describe_filter).unwrap_or_default(),
+        filter: request.filter.as_ref().map_or_default(describe_filter),
         muted_until_us: muted_until.as_micros(),
         mute_reason: request.mute_reason.clone(),
     })
@@ -90,7 +90,7 @@ fn describe_filter(filter: &ClusterFilter) -> String {
         ("selector", filter.selector.clone()),
         ("version", filter.version.clone()),
         ("text", filter.text.clone()),
-        ("silent for", filter.silent_for.map(|it| it.to_string()).unwrap_or_default()),
+        ("silent for", filter.silent_for.map_or_default(|it| it.to_string())),
     ];
     let given = conditions.iter().filter(|(_, value)| !value.is_empty());
     let text = given.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ");

@@ -170,6 +170,6 @@ fn next_message(
             break;
         }
     }
-    let last_id = last.map(|event| event_id(event)).unwrap_or_default();
+    let last_id = last.map_or_default(|event| event_id(event));
     (EventsResponse { events: found, last_id }, last.map_or(events.last(), |event| event.sequence))
 }

@@ -64,7 +64,7 @@ pub(super) fn page(
     let forgotten_until = fleet.deleted().forgotten_until();
     let is_incomplete = request.with_deleted && forgotten_until > period.start;
     Ok(ReportResponse {
-        next_page_token: last.map(|it| it.id.clone()).unwrap_or_default(),
+        next_page_token: last.map_or_default(|it| it.id.clone()),
         clusters,
         since: period.start.to_proto(),
         until: period.end.to_proto(),

@@ -59,7 +59,7 @@ impl IdentityService {
         }
 
         let source = if has_config { " (not stored)" } else { "" };
-        let searched = user.map(|user| format!(" user:{user}")).unwrap_or_default();
+        let searched = user.map_or_default(|user| format!(" user:{user}"));
         call.origin.set_action(format!("connector:{}{source}{searched}", checked.record.id));
         let mut warnings = warnings(&state, &checked);
         let callback = validation::callback_url(issuer(&state));
@@ -161,7 +161,7 @@ impl IdentityService {
 fn response(report: CheckReport) -> CheckConnectorResponse {
     let steps = report.steps.into_iter().map(|step| Step {
         action: step.action,
-        error: step.error.map(|error| error.to_string()).unwrap_or_default(),
+        error: step.error.map_or_default(|error| error.to_string()),
     });
     let user = report.user.map(|user| User { email: user.email, groups: user.groups });
     CheckConnectorResponse { steps: steps.collect(), user, ..CheckConnectorResponse::default() }

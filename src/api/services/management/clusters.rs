@@ -42,7 +42,7 @@ pub(crate) fn management_message(
             .flat_map(|conditions| &conditions.all)
             .map(condition_message)
             .collect(),
-        problem: report.map(|it| it.problem.clone()).unwrap_or_default(),
+        problem: report.map_or_default(|it| it.problem.clone()),
         drift: report.iter().flat_map(|it| &it.drift).map(drift_message).collect(),
         has_newer_state: report.is_some_and(|it| it.has_newer_state),
         reported_at: row.reported().to_proto(),

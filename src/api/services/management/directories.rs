@@ -123,7 +123,7 @@ fn held_reasons(review: &Review) -> Vec<HeldReason> {
 
     let summary = |(held, parts): (Reason, Vec<Finding>)| HeldReason {
         name: held.name(),
-        text: parts.first().map(reason).unwrap_or_default(),
+        text: parts.first().map_or_default(reason),
         users: count(parts.iter()),
         version: version(&parts),
     };
@@ -179,7 +179,7 @@ fn scim_facts(state: &State, id: &str, gaps: &[Gap]) -> Directory {
 }
 
 fn address_of(account: &Account) -> String {
-    current_address(account).map(|address| address.email.clone()).unwrap_or_default()
+    current_address(account).map_or_default(|address| address.email.clone())
 }
 
 fn removal(account: &Account, finding: &Finding, time: LogTime) -> Removal {

@@ -155,7 +155,7 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
         heartbeat_revision: heartbeat_revision(before, id),
         cluster: action(before.fleet().get(id), cluster, is_enrolled),
         clients: clients.collect(),
-        issuer: after.identity().config().map(|it| it.issuer.clone()).unwrap_or_default(),
+        issuer: after.identity().config().map_or_default(|it| it.issuer.clone()),
         region: attributes.region.to_string(),
         tier: attributes.tier.to_string(),
         labels: attributes.labels,
@@ -270,7 +270,7 @@ pub(super) async fn create_token(
         token: Some(token_message(stored.unwrap_or(&token))),
         secret,
         shared_address: shared_address(service.server, &state).unwrap_or_default(),
-        issuer: state.identity().config().map(|config| config.issuer.clone()).unwrap_or_default(),
+        issuer: state.identity().config().map_or_default(|config| config.issuer.clone()),
     })
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn set(
     if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
         return Ok(plan);
     }
-    let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
+    let name = request.policy.as_ref().map_or_default(|policy| policy.name.clone());
     let command = command(&state, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {

@@ -73,9 +73,9 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
         groups: account.groups.clone(),
         last_login_at: if account.is_reported { None } else { last_login.to_proto() },
         address: current.email,
-        lock: lock.map(|lock| lock.user.clone()).unwrap_or_default(),
+        lock: lock.map_or_default(|lock| lock.user.clone()),
         connector_deleted: record.is_none(),
-        connector_type: record.map(|connector| connector.r#type.clone()).unwrap_or_default(),
+        connector_type: record.map_or_default(|connector| connector.r#type.clone()),
     }
 }
 

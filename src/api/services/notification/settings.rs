@@ -102,7 +102,7 @@ pub(super) fn to_message(settings: &ReceiverSettings, urls: Vec<String>) -> Noti
     let kind = KINDS.into_iter().find(|(_, kind)| *kind == settings.kind());
     NotificationReceiver {
         name: settings.name.clone(),
-        kind: kind.map(|(kind, _)| kind).unwrap_or_default().into(),
+        kind: kind.map_or_default(|(kind, _)| kind).into(),
         urls,
         min_severity: severity_name(settings.min_severity()).to_owned(),
         regions: settings.regions.clone(),
@@ -127,8 +127,8 @@ pub(super) fn stored_urls(
 ) -> Result<Vec<String>, Status> {
     let name = &given.name;
     let current = state.receivers().get(name);
-    let masked = current.map(|it| receiver_url::masked(it, key)).unwrap_or_default();
-    let stored = current.map(|it| urls_of(it)).unwrap_or_default();
+    let masked = current.map_or_default(|it| receiver_url::masked(it, key));
+    let stored = current.map_or_default(|it| urls_of(it));
 
     let stored_url = |url: &String| -> Result<String, Status> {
         let url = if let Some((_, stored)) = masked.iter().zip(stored).find(|it| it.0 == url) {

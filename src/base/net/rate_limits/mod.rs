@@ -239,7 +239,7 @@ impl RateLimits {
             // With its domain: the same name in another domain may be another user.
             let caller_and_address =
                 self.key((address, Limit::Password.name(), connector, name.trim().to_lowercase()));
-            let trustable = Some(caller_and_address).filter(|_| !client.is_loopback());
+            let trustable = (!client.is_loopback()).then_some(caller_and_address);
             attempt = self.start_attempt(trustable, self.key(address))?;
             if attempt.bucket == Some(caller_and_address) {
                 return Ok(attempt);

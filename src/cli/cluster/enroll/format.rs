@@ -108,7 +108,7 @@ impl Enrollment<'_> {
             return format!("{head}plan: nothing to change\n");
         }
         let changes = output::lines(changes.iter().map(|it| format!("  {it}")));
-        let effects = preview.effects.as_ref().map(effects::text).unwrap_or_default();
+        let effects = preview.effects.as_ref().map_or_default(effects::text);
         let mut text = format!("{head}plan:\n{changes}{effects}");
         if plan.progress.is_activating {
             text.push_str(

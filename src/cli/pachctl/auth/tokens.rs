@@ -49,7 +49,7 @@ impl Whoami {
 
 pub(crate) fn format_text(who: &WhoAmIResponse) -> String {
     let expires = who.expiration.as_ref().map(go_format::rfc822);
-    let expires = expires.map(|time| format!("session expires: {time}\n")).unwrap_or_default();
+    let expires = expires.map_or_default(|time| format!("session expires: {time}\n"));
     format!("You are \"{}\"\n{expires}", who.username)
 }
 

@@ -203,7 +203,7 @@ mod tests {
 
     fn denial(values: &[(&str, &str)], now: u64) -> String {
         let checked = check_usable(&entry(values), now * SECOND);
-        checked.err().map(|error| error.to_string()).unwrap_or_default()
+        checked.err().map_or_default(|error| error.to_string())
     }
 
     #[test]

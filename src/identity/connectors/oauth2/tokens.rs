@@ -62,7 +62,7 @@ impl Rejection {
         };
         let code = self.code.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '_');
         let code: String = code.take(CODE_CHARS_MAX).collect();
-        let number = self.number.map(|number| format!(", AADSTS{number}")).unwrap_or_default();
+        let number = self.number.map_or_default(|number| format!(", AADSTS{number}"));
         let description = &self.description;
         tracing::warn!(code, description, "identity provider rejected a token request");
         ConnectorError::InvalidConfig(format!("{remedy} ({code}{number})"))

@@ -62,7 +62,7 @@ impl OwnKey {
     pub(super) fn new(private_key: &[u8], certificate: &[u8]) -> Result<OwnKey, String> {
         let certificates = pem::certificates(&String::from_utf8_lossy(certificate))
             .map_err(|error| format!("certificate: {error}"))?;
-        let certificate = certificates.first().map(|der| der.to_vec()).unwrap_or_default();
+        let certificate = certificates.first().map_or_default(|der| der.to_vec());
         let public = SigningKey::from_certificate(&certificate)
             .map_err(|reason| format!("certificate: {reason}"))?;
         let private = pem::private_key(&String::from_utf8_lossy(private_key))

@@ -124,7 +124,7 @@ fn read(
     }
 
     let verified = assertion::read(assertion.node, login)?;
-    let issuer = assertion.node.child(ASSERTION, "Issuer").map(Node::text).unwrap_or_default();
+    let issuer = assertion.node.child(ASSERTION, "Issuer").map_or_default(Node::text);
     match check_envelope(response, &issuer, login) {
         Ok(()) => Ok(verified),
         Err(error) if response.is_signed => Err(error),
@@ -199,7 +199,7 @@ fn check_status(response: Node<'_>, verifier: Verifier<'_>) -> Result<(), Connec
         return Ok(());
     }
 
-    let message = status.child(PROTOCOL, "StatusMessage").map(Node::text).unwrap_or_default();
+    let message = status.child(PROTOCOL, "StatusMessage").map_or_default(Node::text);
     let mut received = codes.join("/");
     tracing::info!(status = received, text = shown(&message), "SAML provider returned an error");
     if !message.is_empty() && verifier.verify([response]) == Ok([true]) {

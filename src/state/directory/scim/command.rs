@@ -59,7 +59,7 @@ impl DirectoryView<'_> {
     /// A copy of the connector's table, which is cheap because both share their data. The table is
     /// empty before the first request.
     pub fn scim_table(self, connector: &str) -> ScimTable {
-        self.directory(connector).map(|directory| directory.scim.clone()).unwrap_or_default()
+        self.directory(connector).map_or_default(|directory| directory.scim.clone())
     }
 }
 

@@ -74,7 +74,7 @@ impl<'a> People<'a> {
         uses.sort_by_key(|used| Reverse((used.is_verified, used.seen)));
 
         let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
-        let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
+        let accounts = lock.map_or_default(|lock| lock.accounts.clone());
         let mut user = User { accounts, ..User::default() };
         for used in &uses {
             if user.accounts.len() < limits::LOCK_ACCOUNTS_MAX

@@ -157,7 +157,7 @@ impl Fleet {
                 *count += 1;
             }
         }
-        by_component.into_values().max().map(|(_, problem)| problem.to_owned()).unwrap_or_default()
+        by_component.into_values().max().map_or_default(|(_, problem)| problem.to_owned())
     }
 }
 

@@ -424,9 +424,9 @@ impl Monitor<'_> {
         }
 
         let attributes = cluster.attributes.as_deref();
-        let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
+        let duration = attributes.map_or_default(|it| time_left(it.muted_until));
         let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
-        let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
+        let reason = reason.map_or_default(|it| format!(": {it}"));
         let silenced = self.entry.words("is silenced", "was muted");
         closure(incident, Closure::Muted, &format!("the cluster {silenced}{duration}{reason}"))
     }

@@ -187,7 +187,7 @@ fn is_new(incident: &Incident, trouble: Trouble) -> bool {
 fn recovery(evaluator: Evaluator<'_>, incident: &Incident, cluster: &Cluster) -> Event {
     let start = incident.outage_start.or(incident.last_seen).unwrap_or(incident.opened());
     let recovered = incident.calm_since.unwrap_or(start);
-    let from = incident.problem().details.outage().map(|outage| outage.stage).unwrap_or_default();
+    let from = incident.problem().details.outage().map_or_default(|outage| outage.stage);
     let details = Details::Recovered { from, to: cluster.health.status };
     Event::of_cluster(&incident.subject, cluster, details)
         .with_duration(evaluator.outage_length(cluster, start, recovered))

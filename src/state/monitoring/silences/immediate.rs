@@ -103,13 +103,13 @@ impl<'a> Evaluator<'a> {
             attributes.maintenance_since = now;
         }
         attributes.maintenance_until = maintenance.and_then(Silence::end).unwrap_or(LogTime::NEVER);
-        attributes.maintenance_name = maintenance.map(|it| it.name.clone()).unwrap_or_default();
-        attributes.maintenance_reason = maintenance.map(|it| it.reason.clone()).unwrap_or_default();
+        attributes.maintenance_name = maintenance.map_or_default(|it| it.name.clone());
+        attributes.maintenance_reason = maintenance.map_or_default(|it| it.reason.clone());
 
         let other = self.longest_without_maintenance(cluster, &attributes.silences, now);
         attributes.muted = other.is_some();
         attributes.muted_until = other.and_then(Silence::end).unwrap_or(LogTime::NEVER);
-        attributes.mute_reason = other.map(|it| it.reason.clone()).unwrap_or_default();
+        attributes.mute_reason = other.map_or_default(|it| it.reason.clone());
     }
 
     /// Notes in the `new` evaluation what must change in the cluster's attributes. Returns whether
@@ -127,7 +127,7 @@ impl<'a> Evaluator<'a> {
         let attributes = cluster.attributes.as_deref();
         next.add(attributes.map(|it| it.muted_until).filter(|end| *end > now));
 
-        let immediate = attributes.map(|it| it.silences.as_slice()).unwrap_or_default();
+        let immediate = attributes.map_or_default(|it| it.silences.as_slice());
         let first_end = immediate.iter().filter_map(Silence::end).min();
         new.ends_silence = first_end.is_some_and(|end| next.is_due_or_schedule(end, now));
 
@@ -201,7 +201,7 @@ impl Monitor<'_> {
         let mut started = BTreeMap::<_, BTreeSet<&str>>::new();
         for (id, new) in changed {
             let old = self.fleet.get(id).and_then(|cluster| cluster.attributes.as_deref());
-            let old = old.map(|it| it.silences.as_slice()).unwrap_or_default();
+            let old = old.map_or_default(|it| it.silences.as_slice());
 
             for silence in silences_missing_from(old, &new.silences) {
                 let continues = silence.is_running(now)

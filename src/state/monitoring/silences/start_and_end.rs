@@ -102,8 +102,8 @@ impl Monitor<'_> {
         let old = self.monitoring.planned_silences.remove(name);
         let stopped = old.as_ref().map(|it| &it.silence).filter(|it| !it.is_waiting());
 
-        let ids = new.as_ref().map(|(it, _)| it.ids()).unwrap_or_default();
-        let former_ids = old.as_ref().map(|old| old.silence.ids()).unwrap_or_default();
+        let ids = new.as_ref().map_or_default(|(it, _)| it.ids());
+        let former_ids = old.as_ref().map_or_default(|old| old.silence.ids());
         self.move_silence_name(name, former_ids, ids);
 
         let mut started = None;

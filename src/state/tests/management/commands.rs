@@ -25,8 +25,10 @@ impl ScriptLine<'_> {
                 secret_digest: self.secret().unwrap_or_default(),
                 attributes: Some(self.enrolled_attributes()),
                 clients: self.linked_client().into_iter().collect(),
-                enrollment_token_digest: (self.values.get("token").map(|it| token_digest(it)))
-                    .unwrap_or_default(),
+                enrollment_token_digest: (self
+                    .values
+                    .get("token")
+                    .map_or_default(|it| token_digest(it))),
                 id,
                 ..EnrollCluster::default()
             }),

@@ -12,7 +12,7 @@ use muster_state::directory::lag::LagGuard;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::site::{ISSUER, Login, Site};
 

@@ -3,7 +3,7 @@
 
 use muster_state::{State, level};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::site::{Login, Site};
 

@@ -18,7 +18,7 @@ async fn accounts(context: &RequestContext) -> Vec<UserAccount> {
     }
     let listed =
         ManagementClient::new(context.channel()).list_users(ListUsersRequest::default()).await;
-    let mut accounts = listed.map(|it| it.into_inner().accounts).unwrap_or_default();
+    let mut accounts = listed.map_or_default(|it| it.into_inner().accounts);
     accounts.retain(|account| !account.address.is_empty() && account.lock.is_empty());
     accounts
 }

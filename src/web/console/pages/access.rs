@@ -151,7 +151,7 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
     } else {
         Ok(Plan::default())
     };
-    let plan = check.as_ref().map(plan_roles).unwrap_or_default();
+    let plan = check.as_ref().map_or_default(plan_roles);
     let change = check.as_ref().ok().and_then(|plan| plan.role_change.clone()).unwrap_or_default();
 
     let save = async {

@@ -156,7 +156,7 @@ fn periods(context: &RequestContext) -> Vec<Tab> {
     let last_month = end_of_last_month.and_then(|day| day.replace_day(1).ok());
 
     let tab = |name, days: [Option<time::Date>; 2]| {
-        let [from, to] = days.map(|day| day.map(|day| day.to_string()).unwrap_or_default());
+        let [from, to] = days.map(|day| day.map_or_default(|day| day.to_string()));
         Tab {
             name,
             url: context.url_with(PATH, &[("from", &from), ("to", &to)]),

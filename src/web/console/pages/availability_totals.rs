@@ -19,7 +19,7 @@ pub(super) fn section(report: &ReportResponse) -> Option<Section> {
     groups.extend(grouped(report, "Tier", |cluster| &cluster.tier));
     groups.extend(grouped(report, "Region", |cluster| &cluster.region));
     let row = |(name, clusters): (String, Vec<&ClusterReport>)| {
-        let percent = total_up_ppm(&clusters, report.until).map(percent_text).unwrap_or_default();
+        let percent = total_up_ppm(&clusters, report.until).map_or_default(percent_text);
         Row { name, cells: vec![Cell::text(&percent), Cell::Text(count_of(&clusters, "cluster"))] }
     };
 

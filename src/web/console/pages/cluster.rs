@@ -92,7 +92,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let cluster = Cluster::from(present(described.cluster.clone())?);
     let mut silences = silences?;
     silences.retain(|silence| silences::covers(silence, &cluster));
-    let report = report.map(tonic::Response::into_inner).unwrap_or_default();
+    let report = report.map_or_default(tonic::Response::into_inner);
     let history = report.clusters.iter().find(|it| it.id == id).cloned().unwrap_or_default();
     let results = RESULTS.map(|(result, badge)| {
         (badge, described.heartbeats.iter().filter(|record| record.result() == result).count())

@@ -129,7 +129,7 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
         None => "The cluster has never sent a heartbeat.".to_owned(),
         time => format!("Its last heartbeat arrived {}.", context.relative(time).text()),
     };
-    let linked = cluster.management.as_ref().map(|it| it.clients.as_slice()).unwrap_or_default();
+    let linked = cluster.management.as_ref().map_or_default(|it| it.clients.as_slice());
     let may_delete_clients = context.may(rpcs::IDENTITY_DELETE_OIDC_CLIENT);
     let deleted_clients = if may_delete_clients { linked } else { &[] };
     let keeps_clients = deleted_clients.len() < linked.len();

@@ -205,7 +205,7 @@ fn tabs(context: &RequestContext, filter: &ClusterFilter, counts: &[LivenessCoun
                 && is_in(&filter.regions, &part.region)
                 && is_in(&filter.tiers, &part.tier)
         });
-        let value = state.map(liveness_name).unwrap_or_default().to_lowercase();
+        let value = state.map_or_default(liveness_name).to_lowercase();
         Tab {
             name: state.map_or("All", |state| Badge::of_liveness(state).text),
             url: context.url_with(PATH, &[("state", &value), ("after", "")]),

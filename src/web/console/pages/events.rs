@@ -58,7 +58,7 @@ impl Row {
 }
 
 fn meaning(event: &FleetEvent) -> EventMeaning {
-    event.details.as_ref().map(EventDetails::meaning).unwrap_or_default()
+    event.details.as_ref().map_or_default(EventDetails::meaning)
 }
 
 fn tone(event: &FleetEvent) -> Tone {

@@ -102,7 +102,7 @@ async fn connectors(context: &RequestContext) -> Result<Section, Status> {
             Some(_) => Badge::new(Tone::Bad, "Failing"),
         };
         vec![
-            Cell::State(badge, state.map(|state| sentence(&state.error)).unwrap_or_default()),
+            Cell::State(badge, state.map_or_default(|state| sentence(&state.error))),
             Cell::text(&name),
             Cell::text(&kind),
             Cell::Time(context.relative(state.and_then(|state| state.checked_at))),

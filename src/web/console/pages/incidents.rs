@@ -100,7 +100,7 @@ impl Row {
 
 fn acknowledgement(incident: &Incident) -> Option<String> {
     let given = incident.acknowledgement.as_ref()?;
-    let by = given.principal.as_ref().map(|name| format!(" by {name}")).unwrap_or_default();
+    let by = given.principal.as_ref().map_or_default(|name| format!(" by {name}"));
     let colon = if given.note.is_empty() { "" } else { ": " };
     Some(format!("Acknowledged{by}{colon}{}", given.note))
 }

@@ -86,7 +86,7 @@ pub(in crate::console) async fn activate(context: &RequestContext) -> Outcome {
         let active = LicenseClient::new(context.channel())
             .get_activation_code(GetActivationCodeRequest {})
             .await;
-        let active = active.map(|active| active.into_inner().activation_code).unwrap_or_default();
+        let active = active.map_or_default(|active| active.into_inner().activation_code);
         losses = replacement::losses(&active, &activation_code);
         losses.extend(shortfalls(context, &activation_code));
     }

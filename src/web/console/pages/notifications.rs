@@ -98,7 +98,7 @@ impl Row {
             state,
             error: sentence(error),
             warnings: status.warnings.iter().map(|it| sentence(it)).collect(),
-            clusters: status.clusters.map(|it| count(it, "cluster")).unwrap_or_default(),
+            clusters: status.clusters.map_or_default(|it| count(it, "cluster")),
             scope: scope(&receiver),
             waiting: number(
                 status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),

@@ -166,7 +166,7 @@ impl Row {
                 Some(status) if !status.problems.is_empty() => Badge::new(Tone::Warn, "Degraded"),
                 Some(_) => Badge::new(Tone::Good, "Healthy"),
             },
-            reason: reason.map(|text| sentence(text)).unwrap_or_default(),
+            reason: reason.map_or_default(|text| sentence(text)),
             lag: or_dash(&lag.unwrap_or_default()),
             version: or_dash(status.map_or("", |status| status.version.as_str())),
             actions: actions.into_iter().flatten().collect(),

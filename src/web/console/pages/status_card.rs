@@ -201,7 +201,7 @@ fn group_detail(health: &GroupHealth) -> String {
         }
         _ => {
             let risk = health.findings.iter().find(|finding| is_single_point_of_failure(finding));
-            risk.map(|risk| format!("But {}.", risk.text)).unwrap_or_default()
+            risk.map_or_default(|risk| format!("But {}.", risk.text))
         }
     };
     format!("{}. {problem}", quorum_text(health, "replica"))

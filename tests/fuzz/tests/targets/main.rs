@@ -1,6 +1,5 @@
 //! Fuzz targets. As ordinary tests, they run a limited number of inputs; `../run` runs them with
 //! libFuzzer.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "targets panic on failure")]
 
 mod codes;
 mod commands;

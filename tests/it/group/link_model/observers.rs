@@ -114,7 +114,7 @@ impl Network {
         ReplicaStatus {
             id: name(voter),
             role: role.into(),
-            leader: leader.map(name).unwrap_or_default(),
+            leader: leader.map_or_default(name),
             members: self.voters().map(member).collect(),
             ..ReplicaStatus::default()
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use muster_replica::health::redundancy::{Contact, LinkTable, Voter, check_stop, start_shortfall};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::world::{SHUTDOWN_WAIT, Violation};
 

@@ -7,7 +7,7 @@ use muster_proto::v1::{GroupHealth, GroupStatus, TakeRestartLeaseRequest};
 use muster_state::LogTime;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::pod::{LEADER, Pod, Stop};
 use super::scenario::{Breakage, Controller, Revision, Scenario};

@@ -192,7 +192,7 @@ async fn the_check_names_causes(domain: &DomainController) {
     let error = async |more: Value| {
         let report = connector(&domain.connector_config(&more)).check(None, None).await;
         let error = report.steps.last().unwrap().error.as_ref();
-        error.map(ToString::to_string).unwrap_or_default()
+        error.map_or_default(ToString::to_string)
     };
     let chain = json!([{"userAttr": "DN", "groupAttr": "member:1.2.840.113556.1.4.1941:"}]);
     assert_eq!(error(json!({})).await, "");

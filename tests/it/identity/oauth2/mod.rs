@@ -110,7 +110,7 @@ impl Fixture {
     async fn check(&self, more: &Value) -> String {
         let report = self.connector(more).check(Some(CALLBACK), None).await;
         let error = report.steps.last().unwrap().error.as_ref();
-        error.map(ToString::to_string).unwrap_or_default()
+        error.map_or_default(ToString::to_string)
     }
 }
 

@@ -30,7 +30,7 @@ fn open(kind: &str, mut config: Value, more: &Value) -> Result<Connector, String
 /// The error of the check; empty if it passes.
 async fn check_error(connector: &Connector) -> String {
     let mut report = connector.check(None, None).await;
-    report.steps.pop().unwrap().error.map(|error| error.to_string()).unwrap_or_default()
+    report.steps.pop().unwrap().error.map_or_default(|error| error.to_string())
 }
 
 async fn refresh(

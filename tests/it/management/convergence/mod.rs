@@ -19,7 +19,7 @@ use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::link::{Link, Loops};
 use crate::support::pachd_state::PachdState;

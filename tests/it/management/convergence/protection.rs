@@ -11,7 +11,7 @@ use muster_log::IncidentKind;
 use muster_log::command::Kind;
 use muster_state::restore::{INDEX_MARGIN, RestoreOptions};
 use muster_state::{LogTime, State};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::link::{Link, Loops};
 use super::{EMAILS, ID, SECOND, World};

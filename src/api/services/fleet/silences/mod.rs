@@ -101,7 +101,7 @@ pub(crate) fn set(
     let edit = to_edit(request)?;
     let named = named(run, &edit.name);
     // A planned silence can still be changed after one of its clusters was deleted.
-    let listed = named.iter().find(|it| !it.is_immediate()).map(Silence::ids).unwrap_or_default();
+    let listed = named.iter().find(|it| !it.is_immediate()).map_or_default(Silence::ids);
     let ids = request.clusters.iter().chain(&request.add_clusters);
     check_registered(run, ids.filter(|id| !listed.contains(id)))?;
 
@@ -143,9 +143,8 @@ pub(crate) fn end(
     }
 
     let fleet = run.after.fleet();
-    let of_cluster = |id: &str| {
-        fleet.get(id).map(|it| stored::covering(&run.after, id, it, run.now)).unwrap_or_default()
-    };
+    let of_cluster =
+        |id: &str| fleet.get(id).map_or_default(|it| stored::covering(&run.after, id, it, run.now));
     let sender = Sender { name: &run.author()?, now: run.now };
     let plan = to_ending(request).plan(&named(run, &request.name), of_cluster, sender);
     let plan = plan.map_err(CallError::Rejected)?;

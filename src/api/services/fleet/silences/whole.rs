@@ -32,7 +32,7 @@ pub(crate) fn start(
     request: &StartMaintenanceRequest,
 ) -> Result<Rehearsed<StartMaintenanceResponse>, Status> {
     let command = start_command(run, request)?;
-    let name = command.window.as_ref().map(|it| it.name.clone()).unwrap_or_default();
+    let name = command.window.as_ref().map_or_default(|it| it.name.clone());
     run.execute(command.clone())?;
     let mut writes = vec![Write::Start(Box::new(command))];
     writes.extend(end_immediate(run, &name)?);

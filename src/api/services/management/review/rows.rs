@@ -207,7 +207,7 @@ fn has_left(view: &View<'_>, user: &str) -> bool {
 fn policies_of<'a>(view: &View<'a>, scope: RoleScope<'_>) -> Vec<&'a Policy> {
     let RoleScope::Cluster(id) = scope else { return Vec::new() };
     let cluster = view.state.fleet().get(id);
-    cluster.map(|it| view.state.management().policies().of(id, it)).unwrap_or_default()
+    cluster.map_or_default(|it| view.state.management().policies().of(id, it))
 }
 
 /// The groups whose members are administrators of a cluster without a policy.

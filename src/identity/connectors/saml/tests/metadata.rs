@@ -116,7 +116,7 @@ async fn serve(body: String, more: &Value) -> (Fixture, Served) {
 
 async fn check_error(fixture: &Fixture) -> String {
     let report = fixture.connector.check(Some(CALLBACK), None).await;
-    report.steps.into_iter().find_map(|it| it.error).map(|it| it.to_string()).unwrap_or_default()
+    report.steps.into_iter().find_map(|it| it.error).map_or_default(|it| it.to_string())
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ impl Fixture {
     }
 
     async fn assert_rejects(&self, xml: &str, reason: &str) {
-        let error = self.verify(xml).await.err().map(|it| it.to_string()).unwrap_or_default();
+        let error = self.verify(xml).await.err().map_or_default(|it| it.to_string());
         assert!(error.contains(reason), "expected {reason:?}, got {error:?} for {xml:.5000}");
     }
 }

@@ -94,7 +94,7 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
                 return Ok(String::new());
             }
             let ended = ended_tokens_text(&done.ended_enrollment_tokens);
-            let ended = ended.map(|text| format!(" Also, {text}.")).unwrap_or_default();
+            let ended = ended.map_or_default(|text| format!(" Also, {text}."));
             Ok(format!(
                 "{address} is locked. At Muster, {}, {} and {} were revoked.{ended}",
                 count(done.tokens, "token"),

@@ -138,9 +138,7 @@ fn users_section(context: &RequestContext, statuses: &[LockStatus]) -> Section {
         first_step: "muster user lock USER",
         ..Section::default()
     };
-    let user = |status: &LockStatus| {
-        status.lock.as_ref().map(|lock| lock.user.clone()).unwrap_or_default()
-    };
+    let user = |status: &LockStatus| status.lock.as_ref().map_or_default(|lock| lock.user.clone());
     let locks = statuses.iter().map(|status| (user(status), status));
     let order = |status: &&LockStatus| Some(urgency::of_lock(status));
     section.urgent_first(context, "after", locks, order, |_, status| cells(context, status))

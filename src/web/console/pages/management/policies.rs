@@ -78,9 +78,8 @@ fn policies_section(context: &RequestContext, statuses: &[PolicyStatus]) -> Sect
         first_step: "muster policy create NAME --all --principal group:data --role repoReader",
         ..Section::default()
     };
-    let name = |status: &PolicyStatus| {
-        status.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default()
-    };
+    let name =
+        |status: &PolicyStatus| status.policy.as_ref().map_or_default(|policy| policy.name.clone());
     let policies = statuses.iter().map(|status| (name(status), status));
     let order = |status: &&PolicyStatus| Some(urgency::of_policy(status));
     section.urgent_first(context, "after", policies, order, cells)

@@ -150,7 +150,7 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
 
 /// The result includes the stored policy, so a change by another user needs a new confirmation.
 fn effects(plan: &PolicyPlan) -> Plan {
-    let stored = plan.previous.as_ref().map(Message::encode_to_vec).unwrap_or_default();
+    let stored = plan.previous.as_ref().map_or_default(Message::encode_to_vec);
     Plan::of(plan.effects.as_ref(), &stored)
 }
 
