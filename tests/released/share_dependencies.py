@@ -13,15 +13,26 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
+
+
+def dependencies(workspace: Path) -> list[dict[str, Any]]:
+    """Those of all members that come from a registry."""
+    output = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=workspace)
+    return [used for package in json.loads(output)["packages"] for used in package["dependencies"] if used["source"]]
+
 
 source = Path(sys.argv[1])
-metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"]))
+released = {(used["name"], used["req"]) for used in dependencies(source)}
+released_names = {name for name, _ in released}
 tables: dict[str, dict[str, tuple[str, bool, set[str]]]] = {"dependencies": {}, "build-dependencies": {}}
-for package in metadata["packages"]:
-    for used in (used for used in package["dependencies"] if used["source"]):
-        table = tables["build-dependencies" if used["kind"] == "build" else "dependencies"]
-        _, defaults, features = table.get(used["name"], ("", False, set()))
-        table[used["name"]] = (used["req"], defaults or used["uses_default_features"], features | set(used["features"]))
+for used in dependencies(Path.cwd()):
+    # The release needs its own version, and cargo refuses two versions of a crate with a native library.
+    if used["name"] in released_names and (used["name"], used["req"]) not in released:
+        continue
+    table = tables["build-dependencies" if used["kind"] == "build" else "dependencies"]
+    _, defaults, features = table.get(used["name"], ("", False, set()))
+    table[used["name"]] = (used["req"], defaults or used["uses_default_features"], features | set(used["features"]))
 
 lines = ["[package]", 'name = "features"', 'edition = "2024"', "[lib]", 'path = "lib.rs"']
 for title, table in tables.items():
@@ -36,19 +47,7 @@ member.mkdir(exist_ok=True)
 (member / "lib.rs").touch()
 manifest = source / "Cargo.toml"
 text = manifest.read_text().replace("members = [", 'members = ["features", ', 1)
-# Releases up to 0.9.0 exclude the current version of this crate, although they compile with it.
-text = text.replace('openidconnect = { version = "~4.0"', 'openidconnect = { version = "4"')
 profile = re.compile(r"^\[profile\.dev\.package\..*\]\n(?:.+\n)*", re.MULTILINE)
 current_profiles = profile.findall(Path("Cargo.toml").read_text())
 manifest.write_text("\n".join([profile.sub("", text), *current_profiles]))
 shutil.copy("Cargo.lock", source)
-
-# Release 8638f01 has this unused dependency, for which cargo would compile tonic, tokio and rustls a second time.
-generator = source / "proto/generate/Cargo.toml"
-if generator.exists():
-    generator.write_text(generator.read_text().replace("muster-proto-support.workspace = true\n", ""))
-
-# Release 7696487 enables macros of actix-web that it does not use, for which cargo would compile that crate again.
-if (source / "src/api/doctor").exists():
-    unused = 'actix-web = { version = "4", default-features = false, features = ["macros"] }'
-    manifest.write_text(manifest.read_text().replace(unused, 'actix-web = { version = "4", default-features = false }'))
