@@ -106,7 +106,8 @@ def test_custom_resources():
 
 def test_monitoring_is_that_of_deploy_monitoring():
     objects, folder = rendered("monitoring"), ROOT / "deploy/monitoring"
-    text = "".join((folder / f"{name}.rules.yml").read_text().split("groups:\n")[1] for name in ("recording", "alerts"))
+    names = ["recording", "alerts", "optional/incidents"]
+    text = "".join((folder / f"{name}.rules.yml").read_text().split("groups:\n")[1] for name in names)
     text = text.replace("https://git.example/muster/docs/runbooks.md", "https://wiki.example/muster.md")
     problem = "https://git.example/muster/docs/runbooks/problems.md#{{ $labels.problem }}"
     text = text.replace(problem, "https://wiki.example/muster.md#musterreplicaproblem")
