@@ -2,7 +2,7 @@
    So it uses only the sources that are built into glibc. */
 #include <nss.h>
 
-__attribute__((constructor)) static void use_built_in_sources(void) {
+[[gnu::constructor]] static void use_built_in_sources() {
   __nss_configure_lookup("hosts", "files dns");
   __nss_configure_lookup("passwd", "files");
   __nss_configure_lookup("services", "files");

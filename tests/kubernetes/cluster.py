@@ -69,7 +69,8 @@ def build_image(context, binary, tags):
 
     # ldd fails for a static binary.
     libraries = subprocess.run(["ldd", binary], capture_output=True, text=True, check=False).stdout
-    for library in re.findall(r"/\S+", libraries):
+    # With the cache, the loader also finds those of a compiler that is not the system's.
+    for library in [*re.findall(r"/\S+", libraries), "/etc/ld.so.cache"]:
         subprocess.run(["install", "-D", library, f"{context}/libraries{library}"], check=True)
 
     builder = runpy.run_path(str(ROOT / "deploy/docker/archive"))
