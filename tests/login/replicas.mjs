@@ -8,6 +8,7 @@ import http from 'node:http';
 import net from 'node:net';
 import os from 'node:os';
 import path from 'node:path';
+import { checkServerIdentity } from 'node:tls';
 import readline from 'node:readline';
 import { text } from 'node:stream/consumers';
 
@@ -278,8 +279,13 @@ export class Group {
 
   /// Sends a request to `auth_v2.API` of one replica.
   async call(at, method, request) {
-    const credentials = this.members[at].hasTls ? grpc.credentials.createSsl(this.authority()) : grpc.credentials.createInsecure();
-    const client = new this.Auth(`127.0.0.1:${this.members[at].rpc}`, credentials);
+    // grpc-js would send the IP address as the server's name, which Node.js refuses.
+    const options = { 'grpc.ssl_target_name_override': 'localhost' };
+    const verify = { checkServerIdentity: (_, certificate) => checkServerIdentity('127.0.0.1', certificate) };
+    const credentials = this.members[at].hasTls
+      ? grpc.credentials.createSsl(this.authority(), null, null, verify)
+      : grpc.credentials.createInsecure();
+    const client = new this.Auth(`127.0.0.1:${this.members[at].rpc}`, credentials, options);
     try {
       return await new Promise((done, failed) => {
         client[method](request, (error, answer) => (error ? failed(error) : done(answer)));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SilenceResult};
+use muster_proto::v1::{DescribeRequest, EndSilenceRequest, MaintenanceWindow, SilenceResult};
 use muster_state::auth::user_name::UserName;
 use muster_views::silences::{by_author, shown_name};
 use serde::Serialize;
@@ -172,6 +172,18 @@ async fn dry_run(server: &Server, request: &EndSilenceRequest) -> Result<Silence
     send(server, EndSilenceRequest { dry_run: true, ..request.clone() }).await
 }
 
+/// The name of an unknown silence may be the ID of a cluster that has other silences.
+async fn silences_of_namesake(server: &Server, request: &EndSilenceRequest) -> Vec<String> {
+    let id = request.name.clone();
+    let cluster = DescribeRequest { id: id.clone() };
+    if server.call(server.fleet().describe(cluster)).await.is_err() {
+        return Vec::new();
+    }
+
+    let by_id = EndSilenceRequest { clusters: vec![id], dry_run: true, ..request.clone() };
+    plan_of(&call(server, &by_id).await.unwrap_or_default()).effects.warnings
+}
+
 async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResult, Failure> {
     let status = match call(server, &request).await {
         Ok(result) => return Ok(result),
@@ -179,13 +191,7 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
     };
     let failure = fleet_failure(server, "cannot end a silence at", &status);
     if status.code() == Code::NotFound && request.clusters.is_empty() {
-        // The name may be the ID of a cluster that has other silences.
-        let by_id = EndSilenceRequest {
-            clusters: vec![request.name.clone()],
-            dry_run: true,
-            ..request.clone()
-        };
-        let remaining = plan_of(&call(server, &by_id).await.unwrap_or_default()).effects.warnings;
+        let remaining = silences_of_namesake(server, &request).await;
         Err(remaining
             .into_iter()
             .fold(unknown_silence(server, &request.name).await, Failure::cause))

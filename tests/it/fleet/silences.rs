@@ -152,6 +152,9 @@ async fn nobody_shortens_a_colleagues_silence_by_accident() {
         assert_eq!(of_first(), before, "{command}");
     }
 
+    let mistyped = script.attempt("silence end upgarde");
+    assert!(mistyped.code != 0 && !mistyped.err.contains("registered"), "{mistyped:?}");
+
     script.run("silence end upgrade --author robot:berlin");
     assert_eq!(of_first().len(), 3);
 }

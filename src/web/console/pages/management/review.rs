@@ -1,5 +1,7 @@
 //! Who has which role where, as the clusters report it.
 
+use std::mem;
+
 use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
     AccessGap, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
@@ -70,13 +72,17 @@ fn command(context: &RequestContext, request: &ListAccessRequest) -> Command {
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
-    let request =
-        ListAccessRequest { page_size: PAGE_SIZE, collapse_groups: true, ..request(context) };
+    let mut request = ListAccessRequest { collapse_groups: true, ..request(context) };
+    let from = context.get("from");
+    let is_by_person =
+        request.principals.is_empty() && context.get("view").is_empty() && from.is_empty();
+    if !is_by_person {
+        request.page_size = PAGE_SIZE;
+    }
     let frame = context.frame("Access review", command(context, &request)).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
 
-    let from = context.get("from");
-    let first = match api(context).list_access(request.clone()).await {
+    let mut first = match api(context).list_access(request.clone()).await {
         Ok(first) => first.into_inner(),
         Err(status) if status.code() == Code::InvalidArgument => {
             page.banner(Tone::Bad, sentence(status.message()));
@@ -85,7 +91,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         Err(status) => return Err(status),
     };
     let shown = if from.is_empty() {
-        first.clone()
+        ListAccessResponse { rows: mem::take(&mut first.rows), ..first.clone() }
     } else {
         let request = ListAccessRequest { page_token: from.to_owned(), ..request.clone() };
         api(context).list_access(request).await?.into_inner()
@@ -119,8 +125,6 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     }
 
     let page_from = |token: &str| context.url_with(PATH, &[("from", token)]);
-    let is_by_person =
-        request.principals.is_empty() && context.get("view").is_empty() && from.is_empty();
     let section = if is_by_person {
         page.buttons.insert(
             0,
@@ -130,7 +134,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
                 style: Style::Plain,
             },
         );
-        review_by_person::section(context, request).await?
+        review_by_person::section(context, request, shown).await?
     } else {
         Section {
             first_url: (!from.is_empty()).then(|| page_from("")),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_proto::v1::{AccessRow, ListAccessRequest};
+use muster_proto::v1::{AccessRow, ListAccessRequest, ListAccessResponse};
 use muster_state::auth::user_name::UserName;
 use muster_views::review::MUSTER;
 use tonic::Status;
@@ -31,14 +31,14 @@ struct Grant {
     end: String,
 }
 
+/// `found` is the first page for the request.
 pub(super) async fn section(
     context: &RequestContext,
-    request: ListAccessRequest,
+    mut request: ListAccessRequest,
+    mut found: ListAccessResponse,
 ) -> Result<Section, Status> {
-    let mut request = ListAccessRequest { page_size: 0, ..request };
     let mut holders: BTreeMap<String, Holder> = BTreeMap::new();
     loop {
-        let found = api(context).list_access(request.clone()).await?.into_inner();
         for row in found.rows {
             holders.entry(row.principal.clone()).or_default().add(context, row);
         }
@@ -46,6 +46,7 @@ pub(super) async fn section(
         if request.page_token.is_empty() {
             break;
         }
+        found = api(context).list_access(request.clone()).await?.into_inner();
     }
 
     let mut holders = Vec::from_iter(holders);
