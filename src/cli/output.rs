@@ -241,7 +241,7 @@ pub fn report(result: Result<(), Failure>) -> ExitCode {
     }
 }
 
-/// Writes a secret to standard output, after [`prepare_for_secret`].
+/// Writes a secret to standard output, after `prepare_for_secret`.
 pub fn secret(text: &str) -> Result<(), Failure> {
     prepare_for_secret()?;
     data(text)

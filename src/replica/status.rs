@@ -20,29 +20,29 @@ use tonic::{Code, Status};
 use super::staleness;
 use crate::{CallError, NotDone};
 
-/// [M] Every request that needs a token while auth is off.
+/// `[M]` Every request that needs a token while auth is off.
 const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
-/// [M] `Auth.Activate` while it is on.
+/// `[M]` `Auth.Activate` while it is on.
 const AUTH_ALREADY_ACTIVATED: &str = "the auth service is already activated";
-/// [M] The request has no token.
+/// `[M]` The request has no token.
 const TOKEN_ABSENT: &str = "no authentication token (try logging in)";
-/// [M] The token is unknown.
+/// `[M]` The token is unknown.
 const TOKEN_UNKNOWN: &str =
     "provided auth token is corrupted or has expired (try logging in again)";
-/// [M] The token has expired.
+/// `[M]` The token has expired.
 pub const TOKEN_EXPIRED: &str = "token expiration is in the past";
-/// [M] A permission is missing.
+/// `[M]` A permission is missing.
 const NOT_AUTHORIZED: &str = "not authorized to perform this operation";
-/// [M] A project or repo without a binding.
+/// `[M]` A project or repo without a binding.
 const BINDING_ABSENT: &str = "no role binding exists for";
-/// [M] The heartbeat of a deleted cluster: the cluster deactivates its enterprise features.
+/// `[M]` The heartbeat of a deleted cluster: the cluster deactivates its enterprise features.
 const ID_OR_SECRET_INVALID: &str = "cluster ID or secret is not valid";
-/// [M] `AddCluster` with an existing ID.
+/// `[M]` `AddCluster` with an existing ID.
 const ID_TAKEN: &str = "cluster ID is not unique";
-/// [M] `Enterprise.Heartbeat` on a server without `Enterprise.Activate`.
+/// `[M]` `Enterprise.Heartbeat` on a server without `Enterprise.Activate`.
 const NOT_ENTERPRISE: &str = "cluster does not have enterprise features enabled";
 
-/// [M] A connector or a client with an existing ID.
+/// `[M]` A connector or a client with an existing ID.
 const IDENTITY_ID_TAKEN: &str = "ID already exists";
 
 /// The metadata of a denial that names the least powerful role that would do. The message cannot

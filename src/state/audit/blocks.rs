@@ -1,7 +1,7 @@
 //! Holds the records of the hash chain. A year of logins is most of the state, so the older records are
 //! compressed in blocks.
 //!
-//! A block starts after a multiple of [`BLOCK_RECORDS`]. So the blocks depend only on the first and the
+//! A block starts after a multiple of `BLOCK_RECORDS`. So the blocks depend only on the first and the
 //! last sequence number, and are the same whether or not a replica has loaded a snapshot.
 
 use std::sync::Arc;
