@@ -233,12 +233,10 @@ def build(results: Results) -> str:
 
 
 def years(results: Results) -> str:
-    """The companies are those of `size_after_400_days` in src/state/tests/years.rs."""
+    """The company is that of `size_after_400_days` in src/state/tests/years.rs."""
     rows = [["clusters", "users", "logins a day", "changes a day", "state", "all logins are kept for"]]
-    companies = {100: ["300", "2,000", "1,000", "20"], 1000: ["3,000", "20,000", "10,000", "200"]}
-    for percent, company in companies.items():
-        megabytes, days = results.numbers("years", rf"\b{percent} %: (\d+) MB, .* of (\d+) days")
-        rows.append([*company, f"{megabytes:.0f} MB", f"{days:.0f} days"])
+    megabytes, days = results.numbers("years", r"(\d+) MB, .* of (\d+) days")
+    rows.append(["300", "2,000", "1,000", "20", f"{megabytes:.0f} MB", f"{days:.0f} days"])
     return table(rows)
 
 

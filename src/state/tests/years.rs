@@ -150,17 +150,15 @@ fn the_default_retention_keeps_all_logins_for_400_days() {
 #[test]
 #[ignore = "takes minutes; prints the figures of docs/reference/limits.md"]
 fn size_after_400_days() {
-    for percent in [100, 1000] {
-        let state = Years::new(percent, limits::AUDIT_RECORDS_MAX).play();
-        let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
-        let complete = state.time().as_micros() - state.audit_deletions().records_until.as_micros();
-        println!(
-            "{percent} %: {} MB, {} audit records, all logins of {} days",
-            bytes / 1_000_000,
-            state.audit().len(),
-            complete / at(DAY).as_micros()
-        );
-    }
+    let state = Years::new(100, limits::AUDIT_RECORDS_MAX).play();
+    let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
+    let complete = state.time().as_micros() - state.audit_deletions().records_until.as_micros();
+    println!(
+        "{} MB, {} audit records, all logins of {} days",
+        bytes / 1_000_000,
+        state.audit().len(),
+        complete / at(DAY).as_micros()
+    );
 }
 
 #[test]
