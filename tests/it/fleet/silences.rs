@@ -15,6 +15,7 @@ use crate::support::auth::{
 };
 use crate::support::cli::{Cli, CommandOutput};
 use crate::support::terminal::{at_terminal, unattended};
+use crate::support::wait;
 
 const CLUSTERS: [&str; 3] = ["a", "b", "c"];
 const HOUR: i64 = 3600;
@@ -374,7 +375,10 @@ async fn more_time_prolongs_the_current_occurrence() {
 
     assert_eq!(update("--for 50m").1, 50 * 60);
     operator.run("silence end nightly");
-    update("--for 6h");
+    // If the leader changes the ended occurrence between the preview and the write, the update is refused.
+    wait::until("the update", || {
+        (operator.attempt("silence update nightly --for 6h --yes").code == 0).then_some(())
+    });
     assert_eq!(operator.silences()[0]["running"], false);
 }
 
