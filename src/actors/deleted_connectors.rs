@@ -6,7 +6,6 @@ use muster_log::{ForgetAccounts, Internal};
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 
 use crate::context::ServerContext;
 use crate::own_call;
@@ -41,13 +40,7 @@ fn due_connectors(state: &State) -> Vec<String> {
     let used: BTreeSet<&str> =
         identity.sign_ins().accounts.iter().map(|it| AccountRef::of_row(it).connector).collect();
     let deleted = used.into_iter().filter(|id| identity.connectors().get(id).is_none());
-
-    // Below that level, the command also signs out those who have moved to another provider. That is
-    // the lesser harm, unless nobody else has an account there.
-    let has_leavers =
-        |id: &str| state.accounts().accounts_at(id).any(|it| !state.people().has_other_account(it));
-    let due = deleted.filter(|id| state.has(Feature::RemainingAccounts) || has_leavers(id));
-    due.map(str::to_owned).collect()
+    deleted.map(str::to_owned).collect()
 }
 
 impl ServerContext {

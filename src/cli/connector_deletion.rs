@@ -72,8 +72,7 @@ async fn count_users(server: &Server, id: &str) -> Result<CountConnectorUsersRes
 }
 
 fn plan_text(id: &str, users: CountConnectorUsersResponse) -> String {
-    let CountConnectorUsersResponse { leaving, remaining, caller_leaves, signs_out_remaining } =
-        users;
+    let CountConnectorUsersResponse { leaving, remaining, caller_leaves } = users;
     let mut lines = vec![
         "plan:".to_owned(),
         format!("  delete the connector {}", escape_line(id)),
@@ -82,9 +81,8 @@ fn plan_text(id: &str, users: CountConnectorUsersResponse) -> String {
         ),
     ];
     if remaining > 0 {
-        let effect = if signs_out_remaining { "must sign in again" } else { "stay signed in" };
         lines.push(format!(
-            "  {remaining} user(s) with another account {effect}, and lose the groups from this one"
+            "  {remaining} user(s) with another account stay signed in, and lose the groups from this one"
         ));
     }
     if caller_leaves {

@@ -13,9 +13,9 @@ pub const OLDEST: u32 = 1;
 
 /// The level of the previous release. A replica serves only from this level on, so code outside this
 /// crate never asks for an older feature. The older rules remain to replay stored entries.
-pub const FLOOR: u32 = 11;
+pub const FLOOR: u32 = 12;
 
-pub const NEWEST: u32 = 12;
+pub const NEWEST: u32 = 13;
 
 /// What an operator must do to get a feature that the group's level lacks.
 pub const HOW_TO_RAISE: &str = "upgrade all replicas, and run `muster upgrade finalize`";

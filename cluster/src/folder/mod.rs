@@ -41,7 +41,7 @@ const RECORD_FORMAT: u32 = 1;
 /// The newest format of a folder. It follows the formats of the group, so that an older release
 /// refuses a log with entries that it does not know. Only the incarnation record has it, which every
 /// release reads before it changes anything.
-pub const FORMAT: u32 = 12;
+pub const FORMAT: u32 = 13;
 
 /// The identity of a data folder. Written once, before all other data, and never changed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -45,11 +45,7 @@ pub(crate) struct Hello {
     /// The address of the dialler's socket. Unlike `address`, it tells a copy from its original.
     #[prost(string, tag = "13")]
     pub(crate) listener: String,
-    /// Always set, like the next field, because release 0.11.0 reads them.
-    #[prost(bool, tag = "14")]
-    pub(crate) reads_acknowledgements: bool,
-    #[prost(bool, tag = "15")]
-    pub(crate) checks_addresses: bool,
+    // Release 0.12.0 still sends the fields 14 and 15, so their numbers are taken.
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -60,13 +56,7 @@ pub(crate) struct Welcome {
     pub(crate) replica: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) incarnation: u64,
-    /// Always set, like the next two fields, because release 0.11.0 reads them.
-    #[prost(bool, tag = "4")]
-    pub(crate) decompresses: bool,
-    #[prost(bool, tag = "5")]
-    pub(crate) reads_progress: bool,
-    #[prost(bool, tag = "6")]
-    pub(crate) acknowledges: bool,
+    // Release 0.12.0 still sends the fields 4 to 6, so their numbers are taken.
 }
 
 /// Rejects a [`Hello`]; the connection is closed after it.

@@ -246,9 +246,6 @@ impl PeerListener {
                     protocol: *PROTOCOL.end(),
                     replica: self.connections.local.me.0,
                     incarnation: self.connections.local.incarnation,
-                    decompresses: true,
-                    reads_progress: true,
-                    acknowledges: true,
                 };
                 connection::send(&mut channel, FrameKind::Welcome, &welcome).await?;
                 Ok(Some((caller, channel)))

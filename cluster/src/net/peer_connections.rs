@@ -358,8 +358,6 @@ impl PeerConnections {
             process: self.local.process.0,
             log_end: Some(self.local.events.log_extent().end),
             listener: self.local.listener.clone(),
-            reads_acknowledgements: true,
-            checks_addresses: true,
         }
     }
 

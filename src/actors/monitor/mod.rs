@@ -25,7 +25,6 @@ use muster_monitoring::schedule::EvaluationSchedule;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::command::ReplicatedCommand;
-use muster_state::level::Feature;
 use muster_system::saturating_cast;
 use tokio::time::Instant;
 
@@ -155,11 +154,7 @@ impl Leadership {
             self.members.due_report(&server.replica, &state, server.delays(), Instant::now());
         let has_due_window = monitoring.planned_silences().is_due(now);
         let interval = REPORT_INTERVAL.min(grace / 4);
-        let gap_max = if state.has(Feature::ExcusedStalls) {
-            interval + REPORT_DELAY_MAX
-        } else {
-            Duration::ZERO
-        };
+        let gap_max = interval + REPORT_DELAY_MAX;
         // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {
             let clusters = self.schedule.take_due(&state, term, now);

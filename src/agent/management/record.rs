@@ -172,13 +172,6 @@ impl ManagementRecord {
             self.awaits_locks = false;
         }
 
-        // Earlier releases name no group, and tell only by `has_newer_state` that they were restored.
-        if response.group.is_empty() {
-            if response.has_newer_state {
-                self.locks.mark_all_inherited();
-            }
-            return;
-        }
         if response.group == self.group {
             return;
         }

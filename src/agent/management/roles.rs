@@ -86,10 +86,6 @@ impl Manager {
     pub(super) async fn bind_roles(&self) -> Result<(), Status> {
         self.withdraw_ended().await?;
         let record = self.record();
-        // This call only tests the agent's token. A server of an earlier release learns of a
-        // refused token only from the problem of a failed task.
-        self.cluster.login_config().await?;
-
         let Comparison { mut missing, mut unwanted, unchanged } =
             self.compare_grants(&record.policies).await?;
         self.change(|stored| stored.policies.update_after_comparison(&record.policies, unchanged))

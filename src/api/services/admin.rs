@@ -36,7 +36,7 @@ impl AdminService {
             is_ready: replica.unready_reason().is_none(),
             replicas: replica.api_addresses(),
             issuer: self.server.reader.with_local(issuer_for_users),
-            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
 }

@@ -16,9 +16,6 @@ use crate::client::failures::is_auth_inactive;
 use crate::client::remote::Connection;
 use crate::output::{self, Exit, Failure};
 
-/// Earlier releases read no larger YAML document.
-const ENTRIES_PER_DOCUMENT: usize = 2000;
-
 /// Print the configuration for `muster apply`, without secrets.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
@@ -87,7 +84,7 @@ impl ExportArgs {
         let entries: Vec<(&String, K)> = entries.filter(|(_, entry)| !entry.is_blank()).collect();
         match self.output {
             Format::Json => json_member(entries),
-            Format::Yaml => yaml_documents(&entries),
+            Format::Yaml => yaml_section(entries),
         }
     }
 }
@@ -100,22 +97,18 @@ fn json_member<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> {
     Ok(format!("\"{}\": {json}", K::SECTION))
 }
 
-fn yaml_documents<K: Kind>(entries: &[(&String, K)]) -> Result<String, Failure> {
+fn yaml_section<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> {
     if entries.is_empty() {
         return Ok(format!("{}: {{}}\n", K::SECTION));
     }
 
-    let documents = entries.chunks(ENTRIES_PER_DOCUMENT).map(|chunk| {
-        let entries: BTreeMap<_, _> = chunk.iter().map(|(name, entry)| (name, entry)).collect();
-        let options = serde_saphyr::ser_options! {
-            compact_list_indent: false,
-            // Long lines are not folded.
-            folded_wrap_chars: usize::MAX,
-        };
-        serde_saphyr::to_string_with_options(&BTreeMap::from([(K::SECTION, entries)]), options)
-    });
-    let documents = documents.collect::<Result<Vec<_>, _>>().map_err(|error| {
+    let options = serde_saphyr::ser_options! {
+        compact_list_indent: false,
+        // Long lines are not folded.
+        folded_wrap_chars: usize::MAX,
+    };
+    let section = BTreeMap::from([(K::SECTION, BTreeMap::from_iter(entries))]);
+    serde_saphyr::to_string_with_options(&section, options).map_err(|error| {
         Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
-    })?;
-    Ok(documents.join("---\n"))
+    })
 }

@@ -37,7 +37,7 @@ pub(super) struct Choice<'a> {
 impl Choice<'_> {
     pub(super) async fn connect(self) -> Result<Server, Failure> {
         let mut server = self.choose().await?;
-        Box::pin(server.check_release()).await;
+        server.check_release();
         Ok(server)
     }
 

@@ -32,32 +32,6 @@ pub(super) struct LocalReplica {
     scheme: &'static str,
 }
 
-/// The other voters of a replica that has a vote in a working quorum.
-#[derive(Debug, Default)]
-struct OtherVoters {
-    working: usize,
-    /// Their API addresses.
-    missing: Vec<String>,
-}
-
-impl OtherVoters {
-    /// A single server has no quorum to protect.
-    fn suffice(&self) -> bool {
-        let all = self.working + self.missing.len() + 1;
-        all == 1 || self.working > all / 2
-    }
-
-    fn obstacle(&self) -> Option<String> {
-        if self.suffice() {
-            return None;
-        }
-        if self.missing.is_empty() {
-            return Some("a group of two voters needs both for a quorum".to_owned());
-        }
-        Some(format!("no working voter answers at {}", self.missing.join(", ")))
-    }
-}
-
 impl LocalReplica {
     pub(super) fn of(settings: &Table) -> LocalReplica {
         let listener = |name| settings::text(settings, name).parse::<SocketAddr>().ok();
@@ -99,12 +73,11 @@ impl LocalReplica {
         others: &[Host],
         stored_level: Option<u32>,
     ) -> Result<(), Failure> {
-        let own_release = release_at(&self.ops.to_string()).await;
         // A replica that is not ready may have missed the finalization.
         let feature_level = if self.unready_reason().await.is_none() { stored_level } else { None };
 
         let answers = others.iter().map(|host| async move {
-            let release = self.release_of(host, own_release).await?;
+            let release = self.release_of(host).await?;
             Some(RunningReplica { name: host.name.clone(), release, feature_level })
         });
         let running: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
@@ -120,14 +93,14 @@ impl LocalReplica {
         }
     }
 
-    /// `None` if no replica runs there. A firewall may hide the metrics, and the discovery of 0.11
-    /// and earlier has no version. The release of this host's replica is then the best guess.
-    async fn release_of(&self, host: &Host, own_release: Option<Release>) -> Option<Release> {
+    /// `None` if no replica runs there. A firewall may hide the metrics. A replica that tells no release
+    /// counts as a distant one.
+    async fn release_of(&self, host: &Host) -> Option<Release> {
         if let Some(release) = release_at(&host.with_port(self.ops.port())).await {
             return Some(release);
         }
         let discovery = self.discover(&host.with_port(self.api.port())).await?;
-        discovery.version.as_deref().and_then(Release::parse).or(own_release)
+        Some(Release::parse(&discovery.version).unwrap_or_default())
     }
 
     /// Waits until the group would keep its quorum without this replica.
@@ -155,34 +128,9 @@ impl LocalReplica {
         match health::probe(self.ops, "/quorumz", PROBE_TIMEOUT).await {
             Ok(ProbeResult::Passed(_)) => None,
             Ok(ProbeResult::Failed(reason)) => Some(reason.trim().to_owned()),
-            // The previous release lacks this probe, and tells its links only to a caller with a token.
-            Ok(ProbeResult::NoReplica) | Err(_) => self.other_voters().await.obstacle(),
+            // A replica that does not run is no part of a quorum.
+            Ok(ProbeResult::NoReplica) | Err(_) => None,
         }
-    }
-
-    /// Empty if this replica is no part of a working quorum, so that its restart costs nothing.
-    async fn other_voters(&self) -> OtherVoters {
-        let mut others = OtherVoters::default();
-        let own = self.discover(&self.api.to_string()).await;
-        let Some(own) = own.filter(|own| own.has_quorum && !own.has_no_vote) else { return others };
-
-        let mut is_own_counted = false;
-        let answers = join_all(own.replicas.values().map(|address| self.discover(address))).await;
-        for (address, answer) in own.replicas.values().zip(answers) {
-            match answer.filter(|answer| answer.group == own.group) {
-                Some(answer) if answer.name == own.name && answer.has_quorum => {
-                    is_own_counted = true;
-                }
-                Some(answer) if answer.has_no_vote => (),
-                Some(answer) if answer.has_quorum => others.working += 1,
-                Some(_) | None => others.missing.push(address.clone()),
-            }
-        }
-        // A host behind NAT may not reach its own address.
-        if !is_own_counted {
-            others.missing.pop();
-        }
-        others
     }
 
     async fn discover(&self, host_and_port: &str) -> Option<Discovery> {
@@ -243,15 +191,5 @@ mod tests {
         other.abort();
         other.await.unwrap_err();
         replica.check_release_of(&hosts, Some(10)).await.unwrap();
-    }
-
-    #[test]
-    fn a_restart_needs_a_majority_without_this_replica() {
-        for (working, missing, suffice) in
-            [(0, 0, true), (1, 0, false), (2, 0, true), (1, 1, false), (3, 1, true), (2, 2, false)]
-        {
-            let others = OtherVoters { working, missing: vec![String::new(); missing] };
-            assert_eq!(others.suffice(), suffice, "{others:?}");
-        }
     }
 }

@@ -18,7 +18,7 @@ pub fn shown_name(silence: &MaintenanceWindow) -> &str {
     }
 }
 
-/// Earlier releases omit the flag.
+/// A request may omit the flag.
 pub fn is_maintenance(silence: &MaintenanceWindow) -> bool {
     silence.maintenance.unwrap_or(true)
 }

@@ -13,7 +13,7 @@ const STATUS: &str = "muster.v1.Replica/Status";
 const WRITE: &str = "muster.v1.Membership/ReencryptSecrets";
 const WARNING: &str = "so it can only read";
 
-/// A group of one replica. Up to 0.11, its discovery has no version.
+/// A group of one replica.
 async fn start(version: &str, feature_level: u32) -> (MockPachd, Cli) {
     let status = ReplicaStatus {
         id: "a".to_owned(),
@@ -44,7 +44,7 @@ async fn start(version: &str, feature_level: u32) -> (MockPachd, Cli) {
         group: "group".to_owned(),
         has_quorum: true,
         is_ready: true,
-        version: (Release::parse(version) > Release::parse("0.11")).then(|| version.to_owned()),
+        version: version.to_owned(),
         ..Discovery::default()
     });
     let cli = Cli::connected(&server.address);
@@ -57,14 +57,13 @@ fn count_calls(server: &MockPachd, method: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_server_is_read_but_gets_no_write() {
-    for (release, status_requests) in [("0.10", 1), ("0.99", 0)] {
-        let (server, cli) = start(&format!("{release}.0"), 10).await;
+    for (version, release) in [("", "an unknown release of Muster"), ("0.99.0", "Muster 0.99")] {
+        let (server, cli) = start(version, 10).await;
         let listed = cli.run(&["replica", "list", "-o", "name"]);
         assert_eq!(listed.out, "m-0\n", "{listed:?}");
         assert_eq!(listed.err.matches(WARNING).count(), 1, "{listed:?}");
-        let versions = format!("Muster {release} and this command line is {}", Release::current());
+        let versions = format!("{release} and this command line is {}", Release::current());
         assert!(listed.err.contains(&versions), "{listed:?}");
-        assert_eq!(count_calls(&server, STATUS), status_requests);
 
         let refused = cli.fails(&["data-key", "reencrypt"]);
         assert!(refused.contains("nothing was changed"), "{refused}");

@@ -20,8 +20,8 @@ pub(crate) struct Release {
     pub(crate) feature_level: u32,
 }
 
-/// Version 0.11.0.
-pub(crate) const PREVIOUS: Release = Release { commit: "f28f41b8", feature_level: level::FLOOR };
+/// Version 0.12.0.
+pub(crate) const PREVIOUS: Release = Release { commit: "c18066e9", feature_level: level::FLOOR };
 
 impl Release {
     pub(crate) fn binary(&self) -> Option<PathBuf> {

@@ -412,14 +412,7 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
         connection::request(&mut channel, FrameKind::Hello, &sound, FrameKind::Welcome)
             .await
             .unwrap();
-    let expected = Welcome {
-        protocol: 1,
-        replica: 2,
-        incarnation: 1,
-        decompresses: true,
-        reads_progress: true,
-        acknowledges: true,
-    };
+    let expected = Welcome { protocol: 1, replica: 2, incarnation: 1 };
     assert_eq!(welcome, expected);
 }
 

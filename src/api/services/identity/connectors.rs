@@ -17,7 +17,6 @@ use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -174,10 +173,7 @@ impl IdentityService {
 
         let counted = self.admission.search(&call, move |search| {
             let own = state.people().find_person(caller.name()).unwrap_or_default();
-            let mut count = CountConnectorUsersResponse {
-                signs_out_remaining: !state.has(Feature::RemainingAccounts),
-                ..CountConnectorUsersResponse::default()
-            };
+            let mut count = CountConnectorUsersResponse::default();
             for account in search.scan(state.accounts().accounts_at(&request.id)) {
                 if state.people().has_other_account(account) {
                     count.remaining += 1;

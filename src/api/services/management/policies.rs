@@ -11,7 +11,6 @@ use muster_proto::v1::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::command::ReplicatedCommand;
-use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State, versions};
 use prost_types::Timestamp;
@@ -67,8 +66,7 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
     versions::check("policy", stored, &if_version).map_err(CallError::Rejected)?;
 
     let end_us = end.map_or(Ok(0), end_time)?;
-    let is_declared = state.has(Feature::DeclaredEntries)
-        && (declared || stored.is_some_and(|stored| stored.is_declared));
+    let is_declared = declared || stored.is_some_and(|stored| stored.is_declared);
     let policy = log::AccessPolicy {
         name,
         selector,

@@ -19,7 +19,6 @@ use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_replica::{CallError, StateRead, receiver_url};
 use muster_state::incidents::ReceiverSet;
-use muster_state::level::Feature;
 use muster_state::notifications::{audited_resource, has_new_destination, queue_len, urls_of};
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
@@ -194,12 +193,6 @@ pub(super) fn command(
     } = request;
     let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
     let mut settings = settings::from_message(receiver)?;
-    // A replica of the previous release would ignore the field, so the command must not reach the log.
-    if settings.paused && !state.has(Feature::PausedReceivers) {
-        return Err(Status::failed_precondition(
-            "a receiver can be paused only after the upgrade is finalized",
-        ));
-    }
     let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
     versions::check("receiver", current, &if_version).map_err(CallError::Rejected)?;
     let given = settings::given_credentials(credentials.unwrap_or_default())?;

@@ -36,8 +36,8 @@ pub struct Discovery {
     pub replicas: BTreeMap<String, String>,
     /// The issuer of the built-in identity provider, as users reach it.
     pub issuer: Option<String>,
-    /// Of the replica that answers. Releases up to 0.11 send none.
-    pub version: Option<String>,
+    /// Of the replica that answers.
+    pub version: String,
 }
 
 impl Discovery {

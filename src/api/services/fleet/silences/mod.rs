@@ -13,7 +13,6 @@ use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult};
 use muster_replica::status::{id_without_spaces, partly_done, required};
 use muster_replica::{Call, CallError};
 use muster_state::fleet::silence::Silence;
-use muster_state::level::Feature;
 use muster_state::selector::Selector;
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::silences::message::{to_edit, to_ending, to_result};
@@ -107,13 +106,6 @@ pub(crate) fn set(
 
     let sender = Sender { name: &run.author()?, now: run.now };
     let plan = edit.plan(&named, sender).map_err(CallError::Rejected)?;
-    let is_permanent =
-        |it: &Silence| it.is_immediate() && it.end().is_none() && !it.name.is_empty();
-    if !run.before.has(Feature::PermanentSilences) && plan.stored().any(is_permanent) {
-        return Err(Status::failed_precondition(
-            "a permanent silence needs a finalized upgrade: give a long duration, or run muster upgrade finalize",
-        ));
-    }
     let writes = rehearse_changes(run, &plan.changes)?;
 
     let is_kept =

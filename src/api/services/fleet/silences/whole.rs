@@ -11,7 +11,6 @@ use muster_proto::v1::{
 use muster_replica::CallError;
 use muster_replica::status::required;
 use muster_state::fleet::silence::{Schedule, Silence};
-use muster_state::level::Feature;
 use muster_state::rejection::invalid;
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
@@ -63,8 +62,7 @@ fn start_command(
     silence.author = run.author()?;
 
     let old = stored_planned(state, &silence.name);
-    silence.is_declared = state.has(Feature::DeclaredEntries)
-        && (given.declared || old.is_some_and(|old| old.is_declared));
+    silence.is_declared = given.declared || old.is_some_and(|old| old.is_declared);
     let if_version = request.if_version.clone();
     versions::check("silence", old.map(Silence::record).as_ref(), &if_version)
         .map_err(CallError::Rejected)?;
