@@ -40,26 +40,19 @@ pub mod management;
 pub mod monitor;
 pub mod notifier;
 mod orphaned_locks;
+mod owners;
+mod proposer;
 pub mod session;
 mod unknown_clusters;
 
 use std::time::Duration;
 
 use muster_log::Internal;
-use muster_replica::{Call, Proposer};
+use muster_replica::Call;
 use tokio::time::Instant;
-
-use crate::context::ServerContext;
 
 /// The timeout for a log entry or a read that no caller waits for.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
-
-impl ServerContext {
-    /// Private, so that every write passes an actor.
-    fn proposer(&self) -> Proposer<'_> {
-        Proposer::new(self.replica.group())
-    }
-}
 
 /// The call for a log entry that an actor writes on its own, with this part of the server as the
 /// caller.

@@ -1,5 +1,5 @@
-//! Runs the real commands of a request on a copy of the state, with the caller's permissions. Every plan
-//! comes from here, and so do the checks before a change that takes several log entries.
+//! Runs the real commands of a request on a copy of the state, with the caller's permissions. That gives
+//! the effects of a plan, and the checks before a change that takes several log entries.
 
 use std::collections::BTreeSet;
 
@@ -39,15 +39,19 @@ impl RequestAdmission {
     ) -> Result<T, Status> {
         let before = state.for_rehearsal(self.server.now());
         let caller = call.caller.clone();
+        let (server, votes) = (self.server, self.server.votes());
         let run = move |search: &Search| {
-            work(&mut DryRun {
+            let mut run = DryRun {
                 search,
                 now: before.time(),
                 after: before.clone(),
                 before: &before,
                 warnings: Vec::new(),
                 caller,
-            })
+            };
+            let result = work(&mut run)?;
+            server.check_owners(&votes, &before, &run.after)?;
+            Ok(result)
         };
         Box::pin(self.search(call, run)).await?
     }

@@ -8,6 +8,7 @@ mod dry_run;
 mod effects;
 mod finalization;
 mod middleware;
+mod owners;
 mod principals;
 mod repetition;
 mod restarts;

@@ -334,8 +334,21 @@ settings! {
         "FILE",
         "",
         "TOML file with Pachyderm's variables, such as `LICENSE_KEY`, as `muster init` writes it. \
-         They apply only while the group has no clusters and no login configuration, and commands \
-         can change them later.",
+         They apply only to a new group, and commands can change them later.",
+    ),
+    SETUP_ROLES = single(
+        "setup-roles",
+        "YAML",
+        "",
+        "The first roles of a new group, such as `{'group:platform': [clusterAdmin]}`. Commands can \
+         change them later.",
+    ),
+    SETUP_CONNECTORS_FILE = single(
+        "setup-connectors-file",
+        "FILE",
+        "",
+        "YAML file with the first connectors of a new group, which waits until they are valid. \
+         Commands can change them later.",
     ),
     NEW_ISSUER = single(
         "new-issuer",
@@ -447,7 +460,7 @@ settings! {
         "Bytes of log entries after which the replica writes a snapshot.",
     ),
     AUDIT_RECORDS = single("audit-records", "COUNT", "1000000", "Maximum number of audit records in the group."),
-    AUDIT_AGE = single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record."),
+    AUDIT_AGE = single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record; at least 1d."),
     AUDIT_FILE = single(
         "audit-file",
         "FILE",

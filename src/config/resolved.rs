@@ -118,6 +118,8 @@ pub struct Config {
     pub environment: PachydermEnvironment,
     /// Unlike `environment`, it applies only to a new group, and commands can change it later.
     pub setup: Option<PachydermEnvironment>,
+    /// Whether this is a host of `muster init`.
+    pub has_setup_file: bool,
     pub brand: Brand,
 }
 
@@ -167,7 +169,7 @@ impl Config {
     /// Whether the server may create this folder for backups: only the one that `muster init` places beside
     /// the data. Any other one that is missing may be a share that is not mounted.
     pub fn owns_backup_folder(&self, folder: &Path) -> bool {
-        self.setup.is_some() && folder.parent() == self.data.parent()
+        self.has_setup_file && folder.parent() == self.data.parent()
     }
 
     /// Whether a new group starts from a backup or a snapshot.
@@ -250,7 +252,7 @@ pub struct AuditOptions {
     pub files: u32,
 }
 
-/// The configuration from Pachyderm's environment variables, applied at every start.
+/// The configuration from Pachyderm's environment variables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PachydermEnvironment {
     /// `LICENSE_KEY`: the activation code.
@@ -275,26 +277,27 @@ pub struct PachydermEnvironment {
 }
 
 impl PachydermEnvironment {
-    /// The parts that have changed since `earlier`.
+    /// Takes from `other` what these variables do not set.
     #[must_use]
-    pub fn changes_since(&self, earlier: &PachydermEnvironment) -> PachydermEnvironment {
-        fn clear_if_same<T: Default + PartialEq>(part: &mut T, earlier: &T) {
-            if part == earlier {
-                *part = T::default();
-            }
+    pub fn or(self, other: PachydermEnvironment) -> PachydermEnvironment {
+        PachydermEnvironment {
+            license_key: self.license_key.or(other.license_key),
+            enterprise_secret: self.enterprise_secret.or(other.enterprise_secret),
+            activates_auth: self.activates_auth || other.activates_auth,
+            activates_with_license: self.activates_with_license || other.activates_with_license,
+            root_token: self.root_token.or(other.root_token),
+            cluster_roles: self.cluster_roles.or(other.cluster_roles),
+            auth_config: self.auth_config.or(other.auth_config),
+            identity: IdentityEnvironment {
+                settings: self.identity.settings.or(other.identity.settings),
+                connectors: self.identity.connectors.or(other.identity.connectors),
+                // Of two clients with one ID, the later one is stored.
+                clients: [other.identity.clients, self.identity.clients].concat(),
+                ..self.identity
+            },
+            ignored: self.ignored,
+            errors: [self.errors, other.errors].concat(),
         }
-
-        let mut changes = self.clone();
-        if self.enterprise_secret == earlier.enterprise_secret {
-            clear_if_same(&mut changes.license_key, &earlier.license_key);
-        }
-        clear_if_same(&mut changes.root_token, &earlier.root_token);
-        clear_if_same(&mut changes.cluster_roles, &earlier.cluster_roles);
-        clear_if_same(&mut changes.auth_config, &earlier.auth_config);
-        clear_if_same(&mut changes.identity.settings, &earlier.identity.settings);
-        clear_if_same(&mut changes.identity.connectors, &earlier.identity.connectors);
-        changes.identity.clients.retain(|client| !earlier.identity.clients.contains(client));
-        changes
     }
 }
 
@@ -305,6 +308,8 @@ pub struct IdentityEnvironment {
     pub settings: Option<IdentityServerConfig>,
     /// `IDP_CONNECTORS`: the complete list, including invalid connectors.
     pub connectors: Option<Vec<Result<IdpConnector, InvalidConnector>>>,
+    /// `IDP_CONNECTORS` is set, but is no list.
+    pub has_unreadable_connectors: bool,
     /// `IDP_CLIENTS` and `IDP_ADDITIONAL_CLIENTS`, with secrets and trusted peers from other
     /// variables.
     pub clients: Vec<(OidcClient, ClientSettings)>,

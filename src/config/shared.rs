@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use muster_base::secrets::data_key::DataKey;
+use muster_replica::health::{COMPLETE_REPORT, Declared};
+use muster_state::secret::without_line_break;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use super::{Config, PachydermEnvironment};
+use crate::auth_config::AuthConfig;
 use crate::definitions as setting;
-
-const ROLES: &str = "AUTH_CLUSTER_RBAC";
-const CONNECTORS: &str = "IDP_CONNECTORS";
-const CLIENTS: &str = "IDP_CLIENTS";
 
 impl Config {
     /// A digest of each shared setting, by its name; zero if it is not set. It covers the meaning of
@@ -43,8 +42,12 @@ impl Config {
                 (setting::BACKUP_KEEP_WEEKLY, digest(backups.retention.weekly)),
             ]);
         }
+        digests.extend(self.deployment_id.as_ref().map(|id| (setting::DEPLOYMENT_ID, digest(id))));
+
         let settings = digests.into_iter().map(|(name, digest)| (name.to_string(), digest));
-        settings.chain(self.environment.shared_variables()).collect()
+        let declared = self.environment.declared().into_iter();
+        let variables = declared.map(|(thing, digest)| (thing.key(), digest));
+        settings.chain(variables).chain([(COMPLETE_REPORT.to_owned(), 1)]).collect()
     }
 
     /// It reads the files, whose paths, order and line breaks do not count.
@@ -58,36 +61,54 @@ impl Config {
 }
 
 impl PachydermEnvironment {
-    /// The variables that each start writes to the group. One that is not set changes nothing, and is left out.
-    pub fn shared_variables(&self) -> Vec<(String, u32)> {
+    /// What the variables declare, each with a digest of its value.
+    pub fn declared(&self) -> BTreeMap<Declared, u32> {
         let identity = &self.identity;
-        let mut digests = Vec::new();
+        let mut digests = BTreeMap::new();
+        if let Some(code) = &self.license_key {
+            let code: String = code.expose().split_whitespace().collect();
+            digests.insert(Declared::License, digest(code));
+        }
+        if let Some(token) = self.root_token.as_ref().filter(|_| self.activates_auth) {
+            digests.insert(Declared::RootToken, digest(token.expose()));
+        }
+        if let Some(settings) = &identity.settings {
+            digests.insert(Declared::Issuer, digest(hex::encode(settings.encode_to_vec())));
+        }
+        // A typing error in the file must not hand the connectors over to commands.
+        if identity.connectors.is_some() || identity.has_unreadable_connectors {
+            let encoded =
+                identity.connectors.iter().flatten().flatten().map(Message::encode_to_vec);
+            digests.insert(Declared::Connectors, digest_of_set(encoded));
+        }
+        for (client, settings) in &identity.clients {
+            let mut client = client.clone();
+            client.secret = without_line_break(&client.secret).to_owned();
+            let encoded = [client.encode_to_vec(), settings.encode_to_vec()].concat();
+            digests.insert(Declared::Client(client.id), digest(hex::encode(encoded)));
+        }
+        if let Some(AuthConfig(mut login)) = self.auth_config.clone() {
+            login.client_secret = without_line_break(&login.client_secret).to_owned();
+            digests.insert(Declared::Login, digest(hex::encode(login.encode_to_vec())));
+        }
         if let Some(bindings) = &self.cluster_roles {
             let pairs = bindings.iter().flat_map(|(principal, roles)| {
                 roles.iter().map(move |role| format!("{principal} {role}").into_bytes())
             });
-            digests.push((ROLES.to_owned(), digest_of_set(pairs)));
-        }
-        if let Some(connectors) = &identity.connectors {
-            let encoded = connectors.iter().flatten().map(Message::encode_to_vec);
-            digests.push((CONNECTORS.to_owned(), digest_of_set(encoded)));
-        }
-        if !identity.clients.is_empty() {
-            let encoded = identity.clients.iter().map(|(client, settings)| {
-                [client.encode_to_vec(), settings.encode_to_vec()].concat()
-            });
-            digests.push((CLIENTS.to_owned(), digest_of_set(encoded)));
+            digests.insert(Declared::Roles, digest_of_set(pairs));
         }
         digests
     }
 
-    /// Takes a name from [`Self::shared_variables`].
-    pub fn unset_shared_variable(&mut self, name: &str) {
-        match name {
-            ROLES => self.cluster_roles = None,
-            CONNECTORS => self.identity.connectors = None,
-            CLIENTS => self.identity.clients.clear(),
-            _ => {}
+    pub fn unset(&mut self, thing: &Declared) {
+        match thing {
+            Declared::License => self.license_key = None,
+            Declared::RootToken => self.root_token = None,
+            Declared::Issuer => self.identity.settings = None,
+            Declared::Connectors => self.identity.connectors = None,
+            Declared::Client(id) => self.identity.clients.retain(|(client, _)| client.id != *id),
+            Declared::Login => self.auth_config = None,
+            Declared::Roles => self.cluster_roles = None,
         }
     }
 }

@@ -5,7 +5,8 @@ use muster_base::net::rate_limits::Rate;
 use muster_text::go_duration;
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    go_duration::parse(text).map_err(|_| "is not a duration such as 150ms, 30s or 10m".to_owned())
+    go_duration::parse(text)
+        .map_err(|_| "is not a duration such as 30s, 10m, 12h or 400d".to_owned())
 }
 
 /// Parses `NAME=COUNT/DURATION` or `NAME=off`.

@@ -1,5 +1,5 @@
 //! Finds the stored connectors, accounts and clients that cannot sign in, and the groups that lose their
-//! roles. The check before an upgrade and `muster doctor` both report them.
+//! roles. `muster doctor` reports them.
 
 use std::collections::BTreeSet;
 

@@ -21,9 +21,7 @@ pub enum ValidationError {
     #[error("issuer must be a URL without query and fragment, such as https://id.example/dex")]
     InvalidIssuer,
     /// An invalid duration in this field.
-    #[error(
-        "{0} must be a duration of at least 1s, such as 24h or 1h30m, or empty for the default"
-    )]
+    #[error("{0} must be a duration of at least 1s, such as 1h30m or 7d, or empty for the default")]
     InvalidDuration(&'static str),
     /// A required field is empty. These are Pachyderm's texts.
     #[error("{0}")]

@@ -7,6 +7,7 @@ use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller, Internal, Rejection};
 use tokio::time::Instant;
 
+use super::health::Declared;
 use super::origin::CallOrigin;
 
 #[derive(Clone, Debug)]
@@ -91,6 +92,9 @@ pub enum CallError {
     /// A secret cannot be encrypted or decrypted.
     #[error("{0}")]
     Encryption(&'static str),
+    /// The change was not proposed, because a setting owns what it would change.
+    #[error("{}", .0.refusal())]
+    Owned(Declared),
     /// The reply has an unexpected type.
     #[error("unexpected reply from the group: update this replica")]
     UnexpectedReply,

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use muster_cluster::group::{Applied, Group, NotDone as NotDoneReason, ProposeError, ReadError};
 use muster_cluster::types::Timestamp;
-use muster_log::{Command, CommandReply as _, Reply, command, reply};
-use muster_state::command::{ReplicatedCommand, grows_state};
+use muster_log::{Command, Reply, command, reply};
+use muster_state::command::grows_state;
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -68,16 +68,6 @@ impl Proposer<'_> {
         let propose =
             async |command, deadline| self.group.propose_next(command, after, deadline).await;
         Proposer::propose_with(call, kind, propose).await
-    }
-
-    /// As [`Proposer::propose`], with the typed reply.
-    pub async fn execute<C: ReplicatedCommand>(
-        self,
-        call: Call,
-        command: C,
-    ) -> Result<C::Reply, CallError> {
-        C::Reply::from_kind(self.propose(call, command.into()).await?.reply)
-            .ok_or(CallError::UnexpectedReply)
     }
 
     async fn propose_with(

@@ -75,6 +75,7 @@ impl From<CallError> for Status {
                 "{error}: retry at another replica, and configure the data key on this one"
             )),
             CallError::Encryption(reason) => Status::failed_precondition(reason),
+            CallError::Owned(thing) => Status::failed_precondition(thing.refusal()),
             CallError::Stale(age) => staleness::too_old(age),
             CallError::UnexpectedReply => {
                 Status::internal("internal error: unexpected reply of the replicated state")

@@ -95,7 +95,7 @@ impl<'a> FirstStart<'a> {
         }
         let starts_empty = match &self.config.restore {
             // The installation of `muster init` cannot tell its first start from the loss of its disk.
-            None if self.config.setup.is_some() => false,
+            None if self.config.has_setup_file => false,
             None => !self.may_have_backups().await,
             Some(choice) => *choice == RestoreChoice::Nothing,
         };

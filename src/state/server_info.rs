@@ -22,7 +22,6 @@ impl ReplicatedCommand for ConfigureServer {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
-    /// Each start repeats it.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }

@@ -360,6 +360,8 @@ def test_values_keep_their_text():
         ("image: {repository: 'a.example:5000/muster:1'}", "set image.tag"),
         ("identity: {host: 'https://a.example'}", "without a scheme"),
         ("{nodeSpread: required, topologySpreadConstraints: [{topologyKey: kubernetes.io/hostname}]}", "remove one"),
+        ("setup: {adminGroups: [a]}", "setup needs license.key"),
+        ("{license: {key: {value: a}}, setup: {adminGroups: [a]}, auth: {roleBindings: {a: [b]}}}", "own the roles"),
         ("role: observer", "needs group.joinAddress"),
         ("backup: {schedule: '@daily'}", "needs backup.to"),
         ("backup: {to: /backups}", "backup.existingClaim"),

@@ -241,7 +241,12 @@ def test_the_installation_of_the_guide_follows_its_secrets_and_names_the_console
     paths = dict(it.split("=") for it in setting.split(","))
     assert secret_of_path[paths["AUTH_ROOT_TOKEN"]] == "muster"
     assert secret_of_path[paths["LICENSE_KEY"]] == "muster-license"
-    assert secret_of_path[paths["IDP_CONNECTORS"]] == "muster-login"
+
+    # The installation only seeds the roles and connectors, so that commands can change them.
+    variables = {it["name"]: it.get("value") for it in container["env"]}
+    assert secret_of_path[variables["MUSTER_SETUP_CONNECTORS_FILE"]] == "muster-login"
+    assert load(variables["MUSTER_SETUP_ROLES"]) == {"group:platform": ["clusterAdmin"]}
+    assert not {"IDP_CONNECTORS", "AUTH_CLUSTER_RBAC"} & {*paths, *variables}
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
 """One installation goes through the guide. The tests run in this order, and each leaves a healthy group."""
 
+import json
+
 import guide
 import pytest
 from members import Members
@@ -26,6 +28,14 @@ def test_the_restore_procedure_finds_the_root_token(release):
 def test_an_upgrade_loses_no_heartbeat(release):
     before = release.wait_voters(3)
 
+    def muster(*arguments):
+        return release.run(*release.command(*arguments))
+
+    muster("auth", "set", "enterprise", "onCall", "group:operations")
+    job = {"issuer": "https://ci.example", "audience": "https://muster.example/dex", "claims": {"ref": "main"}}
+    release.write("job.json", json.dumps({"connectors": {"ci": {"name": "CI", "type": "job", "config": job}}}))
+    muster("apply", "-f", "job.json", "--yes")
+
     # The upgrade also turns on the backups, which saves the test of the restore a rollout.
     with Members(release).register(), release.orderly_rollout():
         image = {"repository": REPOSITORY, "tag": "next"}
@@ -34,6 +44,15 @@ def test_an_upgrade_loses_no_heartbeat(release):
         release.upgrade(image=image, identity=identity, **guide.backup_values())
 
     assert identities(release.wait_voters(3)) == identities(before)
+    assert "group:operations: [onCall]" in muster("auth", "get", "enterprise")
+    assert muster("connector", "list", "-o", "name").split() == ["ci", "company"]
+    assert "device_flow: true" in muster("idp", "get-client", "muster-cli")
+
+
+def test_values_that_would_delete_what_commands_have_made_reach_no_pod(release):
+    release.run(*release.command("auth", "set", "enterprise", "accessViewer", "group:audit"))
+    log = release.refused_upgrade(setup=None, auth={"roleBindings": {"group:platform": ["clusterAdmin"]}})
+    assert "group:audit would lose accessViewer" in log and "acceptLockouts" in log, log
 
 
 def test_an_invalid_value_reaches_no_pod(release):
@@ -41,8 +60,8 @@ def test_an_invalid_value_reaches_no_pod(release):
     identity = release.values["identity"]
     for values, reason in [
         ({"settings": {"drain-delay": 10}}, "drain-delay"),
-        ({"auth": {"roleBindings": {"group:platform": ["clusterAdmn"]}}}, "clusterAdmn"),
-        ({"identity": identity | {"connectors": {"value": [{"id": "a", "name": "A", "type": "oidc"}]}}}, "connector"),
+        ({"setup": None, "auth": {"roleBindings": {"group:platform": ["clusterAdmn"]}}}, "clusterAdmn"),
+        ({"setup": None, "identity": identity | {"connectors": {"value": [{"id": "a", "type": "oidc"}]}}}, "connector"),
         ({"identity": identity | {"clients": {"value": [{"id": "wiki", "redirect_uris": "one"}]}}}, "CLIENTS"),
         ({"identity": identity | {"caCertificates": "no certificate"}}, "issuer-ca"),
         ({"license": release.values["license"] | {"key": {"value": "eyJUb2tlbiI6"}}}, "LICENSE_KEY"),
@@ -59,7 +78,7 @@ def test_a_wrong_value_stops_the_rollout_until_a_rollback(release):
     status = release.command_in("muster-0", "status")
 
     with Members(release).register():
-        release.start_upgrade("--no-hooks", "--set", "auth.roleBindings.group:platform={clusterAdmn}")
+        release.start_upgrade("--no-hooks", "--set", "setup=null,auth.roleBindings.group:platform={clusterAdmn}")
         until("the refusal", lambda: "the role binding of" in release.attempt(*status).stdout)
         guide.sign_in(release)
         assert not release.is_ready("muster-2")

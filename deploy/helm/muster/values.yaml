@@ -222,6 +222,13 @@ license:
   # A Secret with one further public key as authority.pub, such as that of create-secrets --issue-license.
   publicKeySecret: ""
 
+# Applies once, to a new group, and needs license.key. Afterward, commands change the roles and connectors.
+setup:
+  # The groups whose members are the first administrators.
+  adminGroups: []
+  # upstream-idps: the first connectors. The Secret can be deleted afterward.
+  connectors: {value: [], existingSecret: ""}
+
 auth:
   # Without license.key, the root token activates auth as soon as you activate a license.
   enabled: true
@@ -238,7 +245,9 @@ auth:
   # The host at which browsers reach the issuer. Default: identity.host, or localhost.
   userAccessibleIssuerHost: ""
   trustedPeers: []
-  # Principal: list of roles. If it is set, other bindings of the cluster are deleted.
+  # Declare the OIDC client muster-cli, which `muster login --device` needs.
+  commandLineClient: true
+  # Principal: list of roles. If it is set, it owns the roles: others are deleted, and commands cannot change them.
   roleBindings: {}
 
 identity:
@@ -251,9 +260,9 @@ identity:
   issuer: ""
   idTokenExpiry: 24h
   rotationTokenExpiry: 48h
-  # upstream-idps. If it is set, other connectors are deleted.
+  # upstream-idps. If it is set, it owns the connectors: others are deleted, and commands cannot change them.
   connectors: {value: [], existingSecret: ""}
-  # additional-oidc-clients.
+  # additional-oidc-clients. Commands cannot change these clients.
   clients: {value: [], existingSecret: ""}
   # Only for tests: without connectors, anybody can log in as an administrator with admin/password.
   mockConnector: false
@@ -342,7 +351,7 @@ upgrade:
   deferFinalization: false
   # Before an upgrade or rollback, check the new values and the group's health, and make pod 0 the leader.
   check: true
-  # Upgrade although that check names connectors, accounts or clients that the new release would refuse.
+  # Upgrade although that check names roles, connectors or audit records that the rollout would delete.
   acceptLockouts: false
   # Keep a stopped rollout from spreading to the other pods on Kubernetes 1.37 and later. Recommended.
   # It installs a ValidatingAdmissionPolicy, which needs cluster-wide rights, and which Helm never removes.

@@ -30,7 +30,7 @@ use muster_backup::{
 use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
-use muster_replica::health::{Check, HealthProblem, ProblemKind, lacks_majority};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::State;
 use tokio::time::{Instant, timeout};
 
@@ -511,9 +511,8 @@ impl Backups {
     }
 
     fn is_retention_disputed(&self) -> bool {
-        let own_settings = self.server.shared_settings.borrow().clone();
-        let peers = self.server.replica.peers();
-        RETENTION_SETTINGS.iter().any(|name| lacks_majority(name, &own_settings, &peers))
+        let votes = self.server.votes();
+        !RETENTION_SETTINGS.iter().all(|name| votes.most_share(name))
     }
 
     fn group(&self) -> GroupId {

@@ -18,7 +18,7 @@ use muster_config::Config;
 use muster_identity::connectors::ConnectorOptions;
 use muster_identity::oidc_client::RelyingParty;
 use muster_notifications::NotificationSender;
-use muster_replica::health::{Delays, SharedSettings};
+use muster_replica::health::{Delays, SharedSettings, Votes};
 use muster_replica::{Reader, Replica};
 use muster_state::LogTime;
 use muster_state::unknown_clusters::Refusals;
@@ -91,6 +91,11 @@ impl ServerContext {
     pub fn delays(&self) -> Delays {
         Delays::new(*self.heartbeat_grace.borrow())
             .with_connector_checks(self.config.connector_check_interval)
+    }
+
+    pub fn votes(&self) -> Votes {
+        let own = self.shared_settings.borrow().clone();
+        self.replica.votes(own)
     }
 
     pub fn data_key(&self) -> Option<&DataKey> {

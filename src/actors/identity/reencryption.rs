@@ -81,7 +81,8 @@ pub(super) async fn reencrypt(
             ReencryptionStep::Propose(names, kind) => {
                 let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
                 let call = Call::internal(Internal::AuthServer, deadline);
-                let committed = server.proposer().propose_directly_after(call, *kind, index).await;
+                let committed =
+                    server.proposer().unchecked().propose_directly_after(call, *kind, index).await;
                 (names, committed.map(drop))
             }
             ReencryptionStep::RotateSigningKey(key_use, kid) => (

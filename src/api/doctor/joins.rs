@@ -43,7 +43,7 @@ pub(super) fn voters(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> 
 /// Connects to each replica as a joining replica would. Only the hosts of `muster init` join at each
 /// other's addresses; the pods of the Helm chart share one certificate, and recognize it.
 pub(super) async fn hosts_without_certificate(config: &Config, group: &GroupStatus) -> Vec<String> {
-    if config.setup.is_none() || config.api_tls.is_none() {
+    if !config.has_setup_file || config.api_tls.is_none() {
         return Vec::new();
     }
     let Some(ca) = config.auto_join.as_ref().and_then(|join| join.ca.as_ref()) else {

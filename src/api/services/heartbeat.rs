@@ -135,6 +135,7 @@ fn record_metrics(error: Option<&CallError>, started: Instant) {
             | CallError::LicenseServer(_)
             | CallError::CodeUndecryptable(_)
             | CallError::Encryption(_)
+            | CallError::Owned(_)
             | CallError::UnexpectedReply,
         ) => "error",
     };

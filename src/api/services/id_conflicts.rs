@@ -106,6 +106,20 @@ pub(crate) fn client_error(
     status
 }
 
+/// For a pachd that brings other values for a client which a setting of the replicas owns.
+pub(crate) fn warn_if_other_application(declared: &OidcClient, new: &OidcClient) {
+    let has_all_uris = new.redirect_uris.iter().all(|uri| declared.redirect_uris.contains(uri));
+    if new.secret != declared.secret || !has_all_uris {
+        metrics::counter!("muster_id_conflicts_total", "kind" => "client").increment(1);
+        tracing::warn!(
+            id = new.id,
+            new_redirect_uris = ?new.redirect_uris,
+            "a cluster's logins will fail, because a setting of the replicas declares its OIDC client \
+             with other values: give the cluster its own client IDs, such as pachd.oauthClientID"
+        );
+    }
+}
+
 /// Whether the logins of the known client would fail. With the defaults of the chart or of
 /// `auth activate`, only the secrets differ.
 fn is_other_application(known: &OidcClient, new: &OidcClient) -> bool {

@@ -17,6 +17,7 @@ use muster_pachyderm::license_v2::{
     UpdateClusterRequest, UpdateClusterResponse, UserClusterInfo,
 };
 use muster_replica::StateRead;
+use muster_replica::health::Declared;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::require_expanded;
 use muster_state::State;
@@ -30,6 +31,7 @@ use tonic::{Request, Response, Status};
 use super::{heartbeat, id_conflicts};
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::before_auth;
+use crate::owners::refuse_if_owned;
 use crate::times::check_time;
 use muster_proto_support::single_message::MESSAGE_BYTES_MAX;
 
@@ -48,11 +50,11 @@ impl Api for LicenseService {
         let (_permit, call) = self.admission.admit(&request)?;
         // Access is checked before the code, so that unauthorized callers cannot test codes.
         self.admission.current_state(&call).await?;
-        if self.server.config.environment.license_key.is_some() {
-            return Err(Status::failed_precondition(
-                "license.Activate() is disabled when the license key is configured via environment",
-            ));
-        }
+        refuse_if_owned(
+            self.server,
+            &Declared::License,
+            "license.Activate() is disabled when the license key is configured via environment",
+        )?;
         let request = request.into_inner();
         check_time("expires", request.expires.as_ref())?;
         let message = ActivateCode { code: request.activation_code, ends: request.expires };

@@ -21,6 +21,7 @@ use muster_proto::v1::{
     TransferLeaderRequest, TransferLeaderResponse, replica_server,
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
+use muster_replica::health::Declared;
 use muster_replica::health::redundancy;
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use muster_state::{LogTime, level};
@@ -145,7 +146,10 @@ pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
     let record = group.record();
     let status = group.status();
     let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
+    let votes = server.votes();
+    let owned = [Declared::Roles, Declared::Connectors, Declared::Login];
     let mut report = GroupStatus {
+        owning_variables: owned.iter().filter(|it| votes.is_owned(it)).map(Declared::key).collect(),
         group: local.group,
         replicas,
         change: change.unwrap_or_default(),

@@ -63,10 +63,6 @@ fn hint(status: &Status) -> Option<&'static str> {
             "for Muster, run muster license activate; for a cluster, run muster cluster \
              enrollment-token create",
         ),
-        (
-            "disabled when the license key is configured via environment",
-            "change the server's LICENSE_KEY instead",
-        ),
     ];
     if let Some((_, hint)) = by_text.iter().find(|(part, _)| text.contains(part)) {
         return Some(hint);

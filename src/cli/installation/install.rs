@@ -6,8 +6,9 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster_base::secrets::data_key::DataKey;
 use muster_cluster::folder::stored_format;
+use muster_config::{Flags, Settings};
+use muster_state::audit::Retention;
 use muster_views::shell::quote;
 use toml::Table;
 
@@ -21,7 +22,8 @@ use super::target::{DataKeyUse, Plan, Target};
 use super::{environment, moved_hosts, settings};
 use crate::output::{self, Exit, Failure};
 use crate::own_program;
-use crate::upgrade::lockouts::{Acceptance, NewSettings};
+use crate::upgrade::check::Acceptance;
+use crate::upgrade::losses::NewSettings;
 
 const CORRECT_FILES: &str = "correct the files of the installation, and run muster bundle";
 
@@ -119,16 +121,17 @@ impl Install {
     }
 
     /// This command has no token, so it reads the data of the replica itself.
-    async fn check_lockouts(&self, target: &Target, wanted: &Table) -> Result<(), Failure> {
-        let key = muster_text::read(&target.config.join("data-key")).ok();
-        let key = key.and_then(|text| DataKey::from_text(&text));
-        let issuer_ca = Some(settings::text(wanted, "issuer-ca")).filter(|file| !file.is_empty());
-        let settings = NewSettings {
-            is_insecure: wanted.get("insecure").and_then(toml::Value::as_bool) == Some(true),
-            issuer_ca: issuer_ca.map(|file| target.config.join(file)),
-            ..NewSettings::default()
-        };
-        self.lockouts.check_folder(&target.data, key.as_ref(), &settings).await
+    fn check_losses(
+        &self,
+        target: &Target,
+        previous: &Table,
+        wanted: &Table,
+    ) -> Result<(), Failure> {
+        let audit = retention(wanted);
+        if audit == retention(previous) {
+            return Ok(());
+        }
+        self.lockouts.check_folder(&target.data, &NewSettings { audit, ..NewSettings::default() })
     }
 
     async fn install_service(
@@ -147,8 +150,8 @@ impl Install {
             others.retain(|host| host.name != plan.replica());
             let stored_level = stored_format(&target.data);
             Box::pin(LocalReplica::of(&wanted).check_release_of(&others, stored_level)).await?;
-            if had_replica && running.is_older_release(stored_level).await {
-                self.check_lockouts(target, &wanted).await?;
+            if had_replica {
+                self.check_losses(target, &previous, &wanted)?;
             }
 
             if let Some(folder) = settings::backup_folder(&wanted) {
@@ -268,4 +271,14 @@ fn read_bundle(path: Option<&Path>) -> Result<Bundle, Failure> {
             .exit(Exit::Usage));
     }
     Bundle::read(io::stdin())
+}
+
+/// The retention of the audit log by these settings.
+fn retention(settings: &Table) -> Option<Retention> {
+    let variable = |name: &str| {
+        let key = name.strip_prefix("MUSTER_AUDIT_")?.to_lowercase();
+        let value = settings.get(&format!("audit-{key}"))?;
+        Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    };
+    NewSettings::of(&Settings::merge(&Flags::default(), &variable)).audit
 }

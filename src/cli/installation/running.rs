@@ -9,7 +9,6 @@ use muster_base::net::failover::Discovery;
 use muster_base::net::failover::probe::{self, Outcome};
 use muster_base::release::Release;
 use muster_replica::health::UNUSED_KEY_LINE;
-use muster_state::level;
 use tokio::time::{Instant, sleep};
 use toml::Table;
 
@@ -82,15 +81,6 @@ impl LocalReplica {
         });
         let running: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
         skipping::check(&running)
-    }
-
-    /// Whether the replica of this host last ran an older release. Only one that runs tells its release,
-    /// so the feature level of its data stands in for that.
-    pub(super) async fn is_older_release(&self, stored_level: Option<u32>) -> bool {
-        match release_at(&self.ops.to_string()).await {
-            Some(release) => release < Release::current(),
-            None => stored_level.is_some_and(|stored| stored < level::NEWEST),
-        }
     }
 
     /// `None` if no replica runs there. A firewall may hide the metrics. A replica that tells no release

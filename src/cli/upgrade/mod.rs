@@ -1,8 +1,9 @@
 //! `muster upgrade …`: replaces the replicas one by one, the leader last, each only while the group
 //! can do without it.
 
+pub(crate) mod check;
 mod finalize;
-pub(crate) mod lockouts;
+pub(crate) mod losses;
 mod presence;
 mod rolling;
 pub(crate) mod skipping;
@@ -20,7 +21,7 @@ use crate::client::connect::Invocation;
 /// Upgrade or restart the replicas without an outage.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Upgrade {
-    Check(lockouts::Check),
+    Check(check::Check),
     Run(rolling::Run),
     Finalize(finalize::Finalize),
     Prepare(statefulset::Prepare),

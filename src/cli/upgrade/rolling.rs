@@ -11,7 +11,8 @@ use muster_views::upgrade::PendingUpgrade;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use super::lockouts::{Acceptance, NewSettings};
+use super::check::Acceptance;
+use super::losses::NewSettings;
 use super::{not_healthy, obstacles, skipping};
 use crate::client::connect::Invocation;
 use crate::client::group_wait::wait_for_group;
@@ -47,7 +48,7 @@ impl Run {
         let mut group = self.wait_healthy(invocation, Duration::ZERO).await?;
         skipping::check_group(&group)?;
         let server = self.connection.connect(invocation).await?;
-        self.lockouts.check_group(&server, &group, &NewSettings::unchanged(&server)).await?;
+        self.lockouts.check_group(&server, &group, &NewSettings::given()).await?;
         while let Some(replica) = next_replica(&group, &done).cloned() {
             let name = escape(&replica.name);
             output::data(&format!("restarting {name}\n"))?;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_base::net::error_reason::ErrorReason;
-use muster_config::{Flags, Settings};
 use muster_proto::v1::{GroupStatus, TakeRestartLeaseRequest, TransferLeaderRequest};
 use muster_state::level::NEWEST;
 use muster_text::escape::escape;
@@ -14,7 +13,8 @@ use muster_views::group_health::Redundancy;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::lockouts::{Acceptance, NewSettings};
+use super::check::Acceptance;
+use super::losses::NewSettings;
 use super::presence::{self, Presence};
 use super::update_check::{UpdateCheck, Verdict};
 use super::{not_healthy, obstacles, skipping};
@@ -79,6 +79,9 @@ pub(crate) struct Prepare {
     /// An admission policy keeps a stopped rollout from spreading, so print no warning about that.
     #[arg(long, env = "MUSTER_UPGRADE_HAS_GUARD")]
     has_guard: bool,
+    /// The new list of connectors, if the replicas read it from a file. Only their IDs are used.
+    #[arg(long, env = "MUSTER_UPGRADE_CONNECTORS", value_name = "YAML", hide_env_values = true)]
+    connectors: Option<String>,
     #[command(flatten)]
     lockouts: Acceptance,
     #[command(flatten)]
@@ -102,7 +105,8 @@ impl Prepare {
         check_feature_level(&group)?;
         skipping::check_group(&group)?;
         if health_of(&group).leader.is_some() {
-            self.lockouts.check_group(&server, &group, &new_settings()).await?;
+            let settings = NewSettings::of_pods(self.connectors.as_deref());
+            self.lockouts.check_group(&server, &group, &settings).await?;
         }
         let mut check = UpdateCheck::new(&self.statefulset, self.pod_revision.clone());
         self.check_scale_down(&check, &group)?;
@@ -251,11 +255,6 @@ impl Prepare {
         let commands: Vec<String> = surplus.chunks(2).map(remove).collect();
         Err(Failure::new(what).hint(commands.join("; ")))
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the hook has the variables of the new replicas")]
-fn new_settings() -> NewSettings {
-    NewSettings::of(&Settings::merge(&Flags::default(), &|name| std::env::var(name).ok()))
 }
 
 /// A group without auth refuses this pod, but has no users either who would notice an election.

@@ -2,14 +2,12 @@
 //! secret.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use muster_state::secret::without_line_break;
 use muster_text::variable;
 
 use super::Check;
 use crate::auth_config::AuthConfig;
-use crate::definitions as setting;
 use crate::resolved::PachydermEnvironment;
 use crate::roles;
 use crate::secret::Secret;
@@ -23,17 +21,6 @@ impl PachydermEnvironment {
     /// Parses the variables of a running replica again.
     pub fn read(settings: &Settings) -> PachydermEnvironment {
         Check::of_variables(settings).environment()
-    }
-}
-
-/// For a caller that cannot check all settings, because their files are elsewhere.
-impl Settings {
-    pub fn is_insecure(&self) -> bool {
-        Check::of_variables(self).switch(setting::INSECURE)
-    }
-
-    pub fn issuer_ca(&self) -> Option<PathBuf> {
-        self.values(setting::ISSUER_CA).last().map(PathBuf::from)
     }
 }
 

@@ -32,7 +32,9 @@ impl Check<'_> {
         let connectors =
             self.parse_variable("IDP_CONNECTORS", "list of connectors", identity::connectors);
         let clients = auth.and_then(|AuthConfig(auth)| self.clients_of(auth)).unwrap_or_default();
-        IdentityEnvironment { settings, connectors, clients }
+        let has_unreadable_connectors =
+            connectors.is_none() && self.pachyderm("IDP_CONNECTORS").is_some();
+        IdentityEnvironment { settings, connectors, has_unreadable_connectors, clients }
     }
 
     fn clients_of(&mut self, auth: &OidcConfig) -> Option<Vec<(OidcClient, ClientSettings)>> {

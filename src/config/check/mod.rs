@@ -248,6 +248,7 @@ impl Check<'_> {
             drain_timeout: drain_timeout?,
             log: log?,
             setup: self.setup(),
+            has_setup_file: self.text(setting::SETUP_FILE).is_some(),
             environment,
             brand,
         })

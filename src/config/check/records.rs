@@ -9,7 +9,15 @@ use muster_state::limits::AUDIT_RECORDS_MAX;
 use super::Check;
 use crate::definitions as setting;
 use crate::resolved::AuditOptions;
+use crate::settings::Settings;
 use crate::values;
+
+impl Settings {
+    /// `None` if it is invalid.
+    pub fn audit(&self) -> Option<AuditOptions> {
+        Check::of_variables(self).audit()
+    }
+}
 
 impl Check<'_> {
     pub(super) fn audit(&mut self) -> Option<AuditOptions> {
@@ -28,8 +36,9 @@ impl Check<'_> {
             let what = format!("must be between 1 and {AUDIT_RECORDS_MAX}");
             self.problem(setting::AUDIT_RECORDS, &what);
         }
-        if audit.age < Duration::from_secs(1) {
-            self.problem(setting::AUDIT_AGE, "must be at least 1s");
+        if audit.age < Duration::from_hours(24) {
+            let what = "must be at least 1d: m means minutes, and twelve months are 365d";
+            self.problem(setting::AUDIT_AGE, what);
         }
         if audit.file_bytes == 0 {
             self.problem(setting::AUDIT_FILE_BYTES, "must be at least 1");

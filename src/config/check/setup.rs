@@ -1,14 +1,24 @@
-//! Reads the file with Pachyderm's variables that set up a new group.
+//! Reads the settings that set up a new group, and that have no effect afterwards.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use muster_pachyderm::identity_v2::IdpConnector;
+
 use super::Check;
 use crate::definitions as setting;
+use crate::identity::InvalidConnector;
 use crate::resolved::PachydermEnvironment;
-use crate::revisions;
 use crate::secret::Secret;
 use crate::settings::{PACHYDERM, SettingSource, Settings, toml_error};
+use crate::{identity, revisions, roles};
+
+impl PachydermEnvironment {
+    /// Reads the set-up of a running replica again.
+    pub fn read_setup(settings: &Settings) -> Option<PachydermEnvironment> {
+        Check::of_variables(settings).setup()
+    }
+}
 
 impl Check<'_> {
     /// The settings of a bundle are those that name a file for the set-up.
@@ -20,6 +30,31 @@ impl Check<'_> {
     }
 
     pub(super) fn setup(&mut self) -> Option<PachydermEnvironment> {
+        let mut setup = self.setup_file();
+        if let Some(text) = self.text(setting::SETUP_ROLES) {
+            let roles = roles::read(&text);
+            if roles.is_none() {
+                self.problem(
+                    setting::SETUP_ROLES,
+                    "is not a map from principals to lists of roles",
+                );
+            }
+            setup.get_or_insert_default().cluster_roles = roles;
+        }
+        // Only a new group needs this file, so a replica that joins with an empty volume starts without it.
+        if let Some(path) = self.text(setting::SETUP_CONNECTORS_FILE) {
+            let setup = setup.get_or_insert_default();
+            match read_connectors(&path) {
+                Ok(connectors) => setup.identity.connectors = Some(connectors),
+                Err(reason) => {
+                    setup.errors.push(format!("{} {reason}", setting::SETUP_CONNECTORS_FILE));
+                }
+            }
+        }
+        setup
+    }
+
+    fn setup_file(&mut self) -> Option<PachydermEnvironment> {
         let path = self.text(setting::SETUP_FILE)?;
         self.at_first_start(|check| {
             let read = read_variables(&path)
@@ -38,6 +73,13 @@ impl Check<'_> {
             Some(setup)
         })
     }
+}
+
+fn read_connectors(path: &str) -> Result<Vec<Result<IdpConnector, InvalidConnector>>, String> {
+    let text =
+        muster_text::read(path.as_ref()).map_err(|error| format!("cannot be read: {error}"))?;
+    let connectors = identity::connectors(&text).filter(|connectors| !connectors.is_empty());
+    connectors.ok_or_else(|| "must have a list of connectors in YAML".to_owned())
 }
 
 fn read_variables(path: &str) -> Result<BTreeMap<&'static str, Secret>, String> {

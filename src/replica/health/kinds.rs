@@ -413,19 +413,19 @@ kinds! {
     /// A shared setting still differs from that of most voters, 15 minutes after the last change on any voter.
     /// Answers can depend on the replica. The shared settings are `data-key-file`, `license-public-key`,
     /// `no-default-license-key`, `compat-version`, `heartbeat-grace`, `sso-lifetime`, `session-duration`,
-    /// `allow-mock-connectors`, `audit-records`, `audit-age` and all that start with `backup-`. Key files are
-    /// compared by their content.
+    /// `allow-mock-connectors`, `deployment-id`, `audit-records`, `audit-age` and all that start with `backup-`.
+    /// Key files are compared by their content.
     SettingsDiffer = "settings_differ" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: MINOR,
         title: "Settings differ on REPLICA",
         remedy: SAME_SETTINGS,
         concern: Replica, command: "muster replica describe", runbook: "settings_differ",
     }
-    /// The variables for roles, connectors or clients differ from those of most voters. The group has the
-    /// values that were changed last.
+    /// A variable of this replica, such as `AUTH_CLUSTER_RBAC`, has no effect, because most voters have another
+    /// value or none. That is usual during a rollout.
     VariablesDiffer = "variables_differ" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
-        title: "The configured roles, connectors or clients differ on REPLICA",
+        title: "Variables without effect on REPLICA",
         remedy: "Give all replicas the same variables. In Helm, upgrade all releases with the same values.",
         concern: Replica, command: "muster replica describe", runbook: "variables_differ",
     }

@@ -123,10 +123,6 @@ impl MemberHealth {
         }
     }
 
-    pub fn has_reported(&self) -> bool {
-        self.has_reported
-    }
-
     pub(super) fn health_update(&self) -> Bytes {
         let problems = self.problems.iter().map(|problem| ReportedProblem {
             label: problem.kind.label().to_owned(),

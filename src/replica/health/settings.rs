@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::member::{MemberHealth, SharedSettings};
+use super::votes::{self, is_variable};
 use super::{Delays, HealthProblem, ProblemKind};
 
 const BACKUP_SCHEDULE: &str = "backup-schedule";
@@ -32,7 +33,7 @@ impl SettingsComparison {
         let mut problems = Vec::new();
         if !variables.is_empty() {
             let text = format!(
-                "these variables differ from those of other replicas, so the group may have other roles, connectors or clients: {}; give all replicas the same values",
+                "these variables have no effect, because most voters have other values or none: {}; give all replicas the same values",
                 variables.join(", ")
             );
             problems.push(HealthProblem::new(ProblemKind::VariablesDiffer, text));
@@ -69,27 +70,13 @@ impl SettingsComparison {
     }
 
     fn differs(&self, name: &str, own: u32) -> bool {
+        if is_variable(name) {
+            let values = self.known.values().filter_map(|settings| votes::value(settings, name));
+            let (equal, others): (Vec<u32>, Vec<u32>) = values.partition(|value| *value == own);
+            return !others.is_empty() && equal.len() <= others.len();
+        }
         is_outvoted(own, self.known.values().filter_map(|settings| settings.get(name).copied()))
     }
-}
-
-/// Pachyderm's variables are in upper case, and Muster's settings in lower case.
-fn is_variable(name: &str) -> bool {
-    name.starts_with(|first: char| first.is_ascii_uppercase())
-}
-
-/// Whether this replica's value of a setting lacks a majority among the voters that report right now.
-pub fn lacks_majority(name: &str, own: &SharedSettings, peers: &[MemberHealth]) -> bool {
-    let Some(&own) = own.get(name) else { return false };
-    let voters = peers.iter().filter(|peer| peer.is_voter);
-    is_outvoted(own, voters.filter_map(|voter| voter.settings.get(name).copied()).chain([own]))
-}
-
-/// Whether all peers report, and none has another value of this variable.
-pub fn is_undisputed(name: &str, own: u32, peers: &[MemberHealth]) -> bool {
-    peers
-        .iter()
-        .all(|peer| peer.has_reported && peer.settings.get(name).is_none_or(|it| *it == own))
 }
 
 /// Only voters that have set a value count. A setting is more often forgotten than added by mistake,
@@ -121,17 +108,6 @@ mod tests {
             problems = comparison.problems(&members[0], &members, delays, now);
         }
         problems.iter().map(|problem| problem.kind.label()).collect()
-    }
-
-    #[test]
-    fn a_value_needs_the_majority_of_the_reporting_voters() {
-        let settings = |value| SharedSettings::from([("backup-keep".to_owned(), value)]);
-        let peer =
-            |value| MemberHealth { settings: settings(value), ..MemberHealth::voter("r", &[]) };
-        assert!(lacks_majority("backup-keep", &settings(1), &[peer(9), peer(9)]));
-        assert!(lacks_majority("backup-keep", &settings(1), &[peer(9)]));
-        assert!(!lacks_majority("backup-keep", &settings(9), &[peer(1), peer(9)]));
-        assert!(!lacks_majority("backup-keep", &settings(1), &[]));
     }
 
     #[test]

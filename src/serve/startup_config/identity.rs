@@ -226,6 +226,7 @@ mod tests {
             clients: ["", "a"]
                 .map(|id| (client(id), muster_proto::v1::ClientSettings::default()))
                 .into(),
+            has_unreadable_connectors: false,
         };
         let roots = TrustedRoots::load(&[]).unwrap();
         let options = &ConnectorOptions { allow_mocks: true, roots, clock: Arc::new(SystemClock) };

@@ -2,24 +2,25 @@
 //! when a file of `--variable-file` changes.
 //!
 //! What one replica writes reaches all, so a rolling restart alone would protect nothing. A replica
-//! therefore plans first. With an error it writes nothing, and reports a problem.
+//! therefore plans first. With an error it writes nothing, and reports a problem. And it writes only
+//! the values that most voters have, unless the group is new.
 
 mod identity;
-mod outdated;
 mod peer_address;
 mod plan;
 mod retry;
 mod write;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_actors::backup::BackUpSoon;
 use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
-use muster_config::{Config, PachydermEnvironment, Settings};
+use muster_config::{Config, PachydermEnvironment, Secret, Settings};
 use muster_replica::health::{
-    Check, ExpectedAuth, HealthProblem, ProblemKind, ServingMode, SharedSettings,
+    Check, Declared, ExpectedAuth, HealthProblem, ProblemKind, ServingMode, SharedSettings, Votes,
 };
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
@@ -42,8 +43,12 @@ pub(super) struct StartupConfig {
     wanted: PachydermEnvironment,
     /// What the replicas compare, which includes parts of `wanted`.
     shared: watch::Sender<SharedSettings>,
-    /// What this process has last written completely.
-    applied: Option<PachydermEnvironment>,
+    /// The digests of what this process has written, for as long as most voters share them.
+    written: BTreeMap<Declared, u32>,
+    /// The root token that this process has written, or has found to be replaced.
+    handled_root_token: Option<Secret>,
+    /// Whether the variables of this process have been without an error once.
+    was_accepted: bool,
     /// Whether this process has seen one root token replace another. A file that only arrives late has
     /// not changed.
     has_root_token_changed: bool,
@@ -81,7 +86,9 @@ impl StartupConfig {
             settings,
             wanted,
             shared,
-            applied: None,
+            written: BTreeMap::new(),
+            handled_root_token: None,
+            was_accepted: false,
             has_root_token_changed: false,
         }
     }
@@ -98,92 +105,127 @@ impl StartupConfig {
 
         let mut has_started = false;
         loop {
-            // Unchanged parts stay as they are, because a newer replica may have written others.
-            let mut changes = match &self.applied {
-                Some(applied) => self.wanted.changes_since(applied),
-                None => self.wanted.clone(),
-            };
-            if self.awaits_activation() {
-                changes.root_token.clone_from(&self.wanted.root_token);
-                changes.activates_with_license = true;
-            }
-            self.drop_replaced_root_token(&mut changes).await;
-            let plan = self.plan(&changes).await;
+            let votes = self.server.votes();
+            let state = self.current_state().await;
+            let plan = self.plan(&state, &self.wanted);
             if !plan.errors.is_empty() {
                 self.report(&plan);
             }
 
-            if plan.may_write && self.applied.is_none() {
-                write::settings(self.server).await;
+            let is_new = is_new_group(&state);
+            if plan.may_write {
+                write::settings(self.server, |name| is_new || votes.most_share(name)).await;
             }
             if !has_started {
                 finish_start(self.server);
                 has_started = true;
             }
-            if plan.may_write {
-                if self.applied.is_none() {
-                    outdated::omit(self.server, &mut changes).await;
-                }
-                let rejected = write::environment(self.server, &changes).await;
-                if plan.errors.is_empty() {
-                    self.record_result(&rejected).await;
-                }
-            } else {
-                self.apply_changed_root_token(changes).await;
+
+            let mut due = self.due(&state, &votes);
+            if !plan.may_write {
+                // A leaked token must end even while another file has an error.
+                let root_token = due.root_token.filter(|_| self.was_accepted);
+                due = PachydermEnvironment { root_token, ..PachydermEnvironment::default() };
+            }
+            let rejected = write::environment(self.server, &due).await;
+            if rejected.is_empty() && due.root_token.is_some() {
+                self.handled_root_token.clone_from(&due.root_token);
             }
 
-            let may_activate =
-                self.wanted.activates_with_license && !self.server.replica.has_seen_auth();
-            if self.is_applied() && !self.settings.has_variable_files() && !may_activate {
+            let is_done = plan.errors.is_empty() && rejected.is_empty();
+            if is_done {
+                self.written.extend(due.declared());
+                self.was_accepted = true;
+                self.server.replica.report(Check::Configuration, None);
+            } else if plan.errors.is_empty() {
+                self.report_rejection(&rejected);
+            }
+            self.wait_for_next_attempt(&votes, is_done).await;
+        }
+    }
+
+    /// A replaced host brings the files of the first day, which must not undo a later change. A mistake
+    /// in them could not be corrected afterwards, so the group waits until there is none.
+    async fn set_up_new_group(&mut self) {
+        let Some(mut setup) = self.server.config.setup.clone() else { return };
+        let mut reported = Vec::new();
+        loop {
+            let state = self.current_state().await;
+            if !is_new_group(&state) {
                 return;
             }
-            self.wait_for_next_attempt().await;
+
+            let first = self.wanted.clone().or(setup);
+            let plan = self.plan(&state, &first);
+            if plan.errors.is_empty() {
+                write::environment(self.server, &first).await;
+                // The first scheduled backup may have been written before there was anything to keep.
+                self.server.backup.notify(BackUpSoon);
+                return;
+            }
+            if plan.errors != reported {
+                self.report(&plan);
+                reported = plan.errors;
+            }
+
+            tokio::time::sleep(FILE_POLL_INTERVAL).await;
+            let current = self.read_files().await;
+            self.set_wanted(current);
+            let settings = self.settings.clone();
+            let read = supervisor::blocking(move || PachydermEnvironment::read_setup(&settings));
+            setup = read.await.unwrap_or_default();
         }
     }
 
-    /// A replaced host brings the file of the first day, which must not undo a later license or root
-    /// token. The login is written last, so an interrupted set-up is repeated.
-    async fn set_up_new_group(&self) {
-        let Some(setup) = &self.server.config.setup else { return };
-        let state = self.current_state().await;
-        let has_clusters = state.fleet().iter().any(|(id, _)| id != OWN_ID);
-        if !has_clusters && state.auth().configuration().is_none() {
-            write::environment(self.server, setup).await;
-            // The first scheduled backup may have been written before there was anything to keep.
-            self.server.backup.notify(BackUpSoon);
+    /// The variables that this process has yet to write, and may write now.
+    fn due(&mut self, state: &State, votes: &Votes) -> PachydermEnvironment {
+        let mut due = self.wanted.clone();
+        for (thing, digest) in self.wanted.declared() {
+            if !is_new_group(state) && !votes.most_share(&thing.key()) {
+                self.written.remove(&thing);
+                due.unset(&thing);
+            } else if self.written.get(&thing) == Some(&digest) {
+                due.unset(&thing);
+            }
         }
+
+        due.activates_with_license = self.awaits_activation() || is_new_group(state);
+        due.activates_with_license &= self.wanted.activates_with_license;
+        due.root_token = self.due_root_token(state, votes);
+        due
     }
 
-    /// Leaves out a replaced root token in a file that has not changed since the start. Otherwise each
-    /// restart would undo a rotation.
-    async fn drop_replaced_root_token(&self, changes: &mut PachydermEnvironment) {
-        let Some(token) = &changes.root_token else { return };
-        let has_file = self.settings.has_file_for("AUTH_ROOT_TOKEN");
-        if self.has_root_token_changed || (!has_file && self.wanted.activates_auth) {
-            return;
+    /// A new token needs no majority, so that a leaked one ends at once. But a replica that still has a
+    /// replaced token must not bring that back.
+    fn due_root_token(&mut self, state: &State, votes: &Votes) -> Option<Secret> {
+        let token = self.wanted.root_token.clone()?;
+        if self.handled_root_token.as_ref() == Some(&token) && !self.awaits_activation() {
+            return None;
+        }
+        if self.has_root_token_changed {
+            return Some(token);
         }
 
-        let state = self.current_state().await;
-        if !has_file {
-            // As in Pachyderm, a variable replaces the root token only with `ACTIVATE_AUTH`.
-            changes.root_token.take_if(|_| state.auth().is_on());
-        } else if state.auth().tokens().is_revoked(&token_digest(token.expose())) {
+        let is_replaced = state.auth().tokens().is_revoked(&token_digest(token.expose()));
+        if self.settings.has_file_for("AUTH_ROOT_TOKEN") {
+            if !is_replaced {
+                return Some(token);
+            }
             tracing::warn!(
                 "ignoring the root token in the file, which was replaced: write the current root \
                  token, or a new one, to that file"
             );
-            changes.root_token = None;
+            self.handled_root_token = Some(token);
+            return None;
         }
-    }
-
-    /// A leaked token must end even while another file has an error.
-    async fn apply_changed_root_token(&mut self, changes: PachydermEnvironment) {
-        let Some(applied) = &mut self.applied else { return };
-        let root_token = changes.root_token;
-        let only_token = PachydermEnvironment { root_token, ..PachydermEnvironment::default() };
-        if write::environment(self.server, &only_token).await.is_empty() {
-            applied.root_token.clone_from(&self.wanted.root_token);
+        if !self.wanted.activates_auth {
+            // As in Pachyderm, a variable replaces the root token only with `ACTIVATE_AUTH`.
+            return (!state.auth().is_on() && !self.server.replica.has_seen_auth())
+                .then_some(token);
         }
+        // A rollback has ended when no voter has the other token any more.
+        let key = Declared::RootToken.key();
+        (!is_replaced || (votes.most_share(&key) && !votes.is_disputed(&key))).then_some(token)
     }
 
     /// Whether the license has arrived with which the root token activates auth.
@@ -198,14 +240,8 @@ impl StartupConfig {
             == ServingMode::Closed
     }
 
-    fn is_applied(&self) -> bool {
-        self.applied.as_ref() == Some(&self.wanted)
-    }
-
-    async fn plan(&self, wanted: &PachydermEnvironment) -> Plan {
-        let state = self.current_state().await;
-        Planner { server: self.server, trust_roots: &self.trust_roots, state: &state, wanted }
-            .plan()
+    fn plan(&self, state: &State, wanted: &PachydermEnvironment) -> Plan {
+        Planner { server: self.server, trust_roots: &self.trust_roots, state, wanted }.plan()
     }
 
     async fn current_state(&self) -> State {
@@ -234,7 +270,7 @@ impl StartupConfig {
         }
 
         // A changed file reaches all running replicas, so there is no rollout to stop.
-        let kind = if self.applied.is_some() {
+        let kind = if self.was_accepted {
             ProblemKind::ConfigurationPending
         } else {
             ProblemKind::ConfigurationRefused
@@ -251,60 +287,80 @@ impl StartupConfig {
         self.server.replica.report(Check::Configuration, problem);
     }
 
-    async fn record_result(&mut self, rejected: &[&str]) {
-        let replica = &self.server.replica;
-        if rejected.is_empty() {
-            outdated::remember(self.server, &self.wanted).await;
-            self.applied = Some(self.wanted.clone());
-            replica.report(Check::Configuration, None);
-            return;
-        }
-
+    fn report_rejection(&self, rejected: &[&str]) {
         let text = format!(
             "the group has rejected {} from the environment: see the replica's log",
             rejected.join(" and ")
         );
-        replica.report(
+        self.server.replica.report(
             Check::Configuration,
             [HealthProblem::new(ProblemKind::ConfigurationPending, text)],
         );
     }
 
-    /// Returns when the files have changed, or when it is time to repeat a failed attempt.
-    async fn wait_for_next_attempt(&mut self) {
+    /// Returns when the files or the voters' settings have changed, or when it is time to repeat a
+    /// failed attempt.
+    async fn wait_for_next_attempt(&mut self, votes: &Votes, is_done: bool) {
         let retry_at = Instant::now() + RETRY_INTERVAL;
         let mut previous = self.wanted.clone();
         let was_closed = self.is_closed();
-        while self.is_applied() || Instant::now() < retry_at {
+        while is_done || Instant::now() < retry_at {
             tokio::time::sleep(FILE_POLL_INTERVAL).await;
             // A person has brought the license that auth was waiting for.
-            if (self.is_closed() && !was_closed) || (self.is_applied() && self.awaits_activation())
-            {
+            let has_license =
+                (self.is_closed() && !was_closed) || (is_done && self.awaits_activation());
+            if has_license || self.server.votes() != *votes {
                 return;
             }
-
-            let settings = self.settings.clone();
-            self.settings = supervisor::blocking(move || settings.with_current_files()).await;
+            if !self.settings.has_variable_files() {
+                continue;
+            }
 
             // A file may be half written, so a change counts when it is read twice.
-            let current = PachydermEnvironment::read(&self.settings);
+            let current = self.read_files().await;
             if current != self.wanted && current == previous {
-                let had_root_token = self.wanted.root_token.is_some();
-                if had_root_token && current.root_token != self.wanted.root_token {
-                    self.has_root_token_changed = true;
-                }
-                self.shared.send_modify(|shared| {
-                    for (name, _) in self.wanted.shared_variables() {
-                        shared.remove(&name);
-                    }
-                    shared.extend(current.shared_variables());
-                });
-                self.wanted = current;
+                self.set_wanted(current);
                 return;
             }
             previous = current;
         }
     }
+
+    async fn read_files(&mut self) -> PachydermEnvironment {
+        let settings = self.settings.clone();
+        self.settings = supervisor::blocking(move || settings.with_current_files()).await;
+        PachydermEnvironment::read(&self.settings)
+    }
+
+    fn set_wanted(&mut self, current: PachydermEnvironment) {
+        if self.wanted.root_token.is_some() && current.root_token != self.wanted.root_token {
+            self.has_root_token_changed = true;
+        }
+        // It is written with the license, but the replicas do not compare it.
+        if current.enterprise_secret != self.wanted.enterprise_secret {
+            self.written.remove(&Declared::License);
+        }
+        self.shared.send_modify(|shared| {
+            for thing in self.wanted.declared().keys() {
+                shared.remove(&thing.key());
+            }
+            shared.extend(current.declared().iter().map(|(thing, digest)| (thing.key(), *digest)));
+        });
+        self.wanted = current;
+    }
+}
+
+/// Whether the group has nothing that a setting could destroy. A set-up writes the login last, and the
+/// server's ID only follows it, so an interrupted one is repeated.
+fn is_new_group(state: &State) -> bool {
+    let has_clusters = state.fleet().iter().any(|(id, _)| id != OWN_ID);
+    let is_unused = state.licensing().record().is_none()
+        && !state.auth().is_on()
+        && state.identity().config().is_none()
+        && state.identity().connectors().iter().next().is_none();
+    !has_clusters
+        && state.auth().configuration().is_none()
+        && (is_unused || state.server().cluster_id.is_empty())
 }
 
 fn finish_start(server: &ServerContext) {

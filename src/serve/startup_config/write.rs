@@ -27,23 +27,36 @@ use super::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
 /// The address that means this server itself.
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
-/// Stores the server's IDs and the audit log's retention.
-pub(super) async fn settings(server: &'static ServerContext) {
-    let config = &server.config;
-    let configured = retry_until_decided("the server's ids", || async {
-        // The cluster id is permanent after the first command.
-        let deployment_id = config.deployment_id.clone().unwrap_or_default();
-        let command = ConfigureServer { cluster_id: entropy::uuid(), deployment_id };
-        server.license.send(call_as(Internal::EnterpriseService), command).await.map(drop)
-    });
+/// Stores the server's IDs and the audit log's retention. `may_apply` takes the name of a setting.
+pub(super) async fn settings(server: &'static ServerContext, may_apply: impl Fn(&str) -> bool) {
+    let deployment_id = server.config.deployment_id.as_ref().filter(|_| may_apply("deployment-id"));
+    let configured = retry_until_decided("the server's ids", || apply_ids(server, deployment_id));
     if let Err(error) = configured.await {
         tracing::error!(error = error_text(error), "cannot set the cluster id and deployment id");
     }
-    let retained =
-        retry_until_decided("the audit log's retention", || apply_audit_retention(server));
-    if let Err(error) = retained.await {
-        tracing::error!(error = error_text(error), "cannot set the audit log's retention");
+
+    if may_apply("audit-records") && may_apply("audit-age") {
+        let retained =
+            retry_until_decided("the audit log's retention", || apply_audit_retention(server));
+        if let Err(error) = retained.await {
+            tracing::error!(error = error_text(error), "cannot set the audit log's retention");
+        }
     }
+}
+
+/// The cluster ID is permanent after the first command.
+async fn apply_ids(
+    server: &'static ServerContext,
+    deployment_id: Option<&String>,
+) -> Result<(), CallError> {
+    let state = server.reader.local();
+    let stored = state.server();
+    if !stored.cluster_id.is_empty() && deployment_id.is_none_or(|id| *id == stored.deployment_id) {
+        return Ok(());
+    }
+    let deployment_id = deployment_id.cloned().unwrap_or_default();
+    let command = ConfigureServer { cluster_id: entropy::uuid(), deployment_id };
+    server.license.send(call_as(Internal::EnterpriseService), command).await.map(drop)
 }
 
 /// Returns the names of the parts that the group has rejected.
@@ -71,11 +84,11 @@ pub(super) async fn environment(
     {
         parts.apply("the root token", || apply_root_token(server, token)).await;
     }
-    if let Some(AuthConfig(configuration)) = &environment.auth_config {
-        parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
-    }
     if let Some(roles) = &environment.cluster_roles {
         parts.apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
+    }
+    if let Some(AuthConfig(configuration)) = &environment.auth_config {
+        parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
     }
 
     parts.rejected
@@ -260,7 +273,7 @@ pub(super) fn changed_bindings(
     state: &State,
     configured: &[(String, Vec<String>)],
 ) -> Vec<(String, Vec<String>)> {
-    let is_fixed = |name: &str| name.starts_with("pach:") || name.starts_with("internal:");
+    let is_fixed = |name: &str| principal::fixed_prefix(name).is_some();
     let bound =
         state.auth().bindings().get(&bindings::Resource::Cluster).cloned().unwrap_or_default();
     let unbound = bound

@@ -83,7 +83,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    fn has_expired(self, record: &AuditRecord, now: LogTime) -> bool {
+    pub fn has_expired(self, record: &AuditRecord, now: LogTime) -> bool {
         record.time() + Duration::from_secs(self.seconds) < now
     }
 }

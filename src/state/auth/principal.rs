@@ -71,7 +71,7 @@ pub(super) fn check_bindable(name: &str) -> Result<(), Rejection> {
 }
 
 /// The prefix of the name if its roles on the cluster cannot be changed.
-pub(super) fn fixed_prefix(name: &str) -> Option<&'static str> {
+pub fn fixed_prefix(name: &str) -> Option<&'static str> {
     [ROOT_PREFIX, INTERNAL_PREFIX].into_iter().find(|prefix| name.starts_with(prefix))
 }
 

@@ -116,8 +116,6 @@ async fn bootstrap_from_the_environment_is_idempotent() {
     replicas.restart(0);
     assert_eq!(replicas.client(0).license().await.unwrap().activation_code, code);
     let refused = replicas.client(0).activate(&code).await.unwrap_err();
-    assert_eq!(
-        refused.message(),
-        "license.Activate() is disabled when the license key is configured via environment"
-    );
+    let text = "license.Activate() is disabled when the license key is configured via environment";
+    assert!(refused.message().starts_with(text), "{refused:?}");
 }

@@ -9,6 +9,7 @@ use muster_pachyderm::auth_v2::{
     GetUsersRequest, ModifyMembersRequest, OidcConfig, Permission, RevokeAuthTokenRequest,
     RotateRootTokenRequest, SetConfigurationRequest, SetGroupsForUserRequest,
 };
+use muster_proto::v1::StatusRequest;
 
 use crate::support::auth::{
     AUTH_OFF, ROOT_TOKEN, TOKEN_UNKNOWN, cluster_resource, create_robot_token, environment, owned,
@@ -258,7 +259,8 @@ async fn environment_activates_auth_and_sets_the_roles_at_every_start() {
     };
     wait_bindings(replicas.client(1)).await;
     let client = replicas.client(0);
-    set_roles(&client, ROOT_TOKEN, "robot:late", &["debugger"]).await.unwrap();
+    let refused = set_roles(&client, ROOT_TOKEN, "robot:late", &["debugger"]).await.unwrap_err();
+    assert!(refused.message().contains("AUTH_CLUSTER_RBAC"), "{refused:?}");
     let request = with_token(RotateRootTokenRequest::default(), ROOT_TOKEN);
     let rejected = client.auth.clone().rotate_root_token(request).await.unwrap_err();
     assert!(rejected.message().starts_with("RotateRootToken() is disabled"), "{rejected:?}");
@@ -275,6 +277,19 @@ async fn environment_activates_auth_and_sets_the_roles_at_every_start() {
         who_am_i(&replicas.client(1), ROOT_TOKEN).await.unwrap_err().message(),
         TOKEN_UNKNOWN
     );
+
+    // The replaced token returns only with a complete rollback.
+    replicas.restart(1);
+    wait::until_ok("the notice", || async {
+        let status = client.replica.clone().status(with_token(StatusRequest {}, other)).await;
+        let notices = status.unwrap().into_inner().notices.concat();
+        if notices.contains("AUTH_ROOT_TOKEN") { Ok(()) } else { Err(notices) }
+    })
+    .await;
+    replicas.restart(2);
+    who_am_i(&client, other).await.unwrap();
+    replicas.restart(0);
+    wait::until_ok("the first root token", || who_am_i(&client, ROOT_TOKEN)).await;
 }
 
 #[tokio::test]

@@ -275,15 +275,12 @@ async fn environment_configures_the_provider_at_every_start() {
 
     let text = "identity.CreateIDPConnector() is disabled when the Identity Connectors are set via \
                 environment.";
-    assert_rejected(
-        root.create_connector(&mock_connector("x")).await,
-        Code::FailedPrecondition,
-        text,
-    );
+    let refused = root.create_connector(&mock_connector("x")).await.unwrap_err();
+    assert!(refused.message().starts_with(text), "{refused:?}");
     let text = "identity.SetIdentityServerConfig() is disable when the Identity Config is set via \
                 environment.";
-    let result = root.set_config(IdentityServerConfig::default()).await;
-    assert_rejected(result, Code::FailedPrecondition, text);
+    let refused = root.set_config(IdentityServerConfig::default()).await.unwrap_err();
+    assert!(refused.message().starts_with(text), "{refused:?}");
     let cli = root_cli(&replicas, 1);
     cli.ok(&["connector", "check", "test"]);
     let other = "{id: x, name: X, type: mockCallback, config: {a: b}}";
@@ -295,14 +292,18 @@ async fn environment_configures_the_provider_at_every_start() {
     assert_eq!(root.connectors().await, connectors);
     assert_eq!(root.clients().await, clients);
 
-    replicas.terminate(0);
-    let mut command = replicas.command(0);
-    command.env("TRUSTED_PEERS", "[console, more]");
-    // The chart's example has Dex's spelling of this key.
-    command.env("IDP_ADDITIONAL_CLIENTS", "- {id: more, name: More, redirectURIs: ['http://m']}\n");
-    replicas.launch_command(0, &mut command);
-    replicas.wait_replica_ready(0);
-    wait_configured(&replicas, 0, 3);
+    for at in [2, 0] {
+        replicas.terminate(at);
+        let mut command = replicas.command(at);
+        command.env("TRUSTED_PEERS", "[console, more]");
+        // The chart's example has Dex's spelling of this key.
+        let client = "- {id: more, name: More, redirectURIs: ['http://m']}\n";
+        replicas.launch_command(at, command.env("IDP_ADDITIONAL_CLIENTS", client));
+        replicas.wait_replica_ready(at);
+    }
+    wait::until("the changed client", || {
+        cli.ok(&["idp", "get-client", "more"]).contains("http://m").then_some(())
+    });
     assert_eq!(root.connectors().await, connectors);
     let pachd = OidcClient { trusted_peers: owned(&["console", "more"]), ..pachd.clone() };
     let more = OidcClient { redirect_uris: owned(&["http://m"]), ..more.clone() };

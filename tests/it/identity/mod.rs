@@ -10,7 +10,6 @@ mod external_login;
 mod job_connector;
 mod ldap_connector;
 mod ldap_directory;
-mod lockouts;
 mod login;
 mod oauth2;
 mod oidc_connector;

@@ -105,27 +105,29 @@ async fn a_start_with_a_mistake_writes_nothing_and_stays_unready() {
     }
     who_am_i(&site.replicas.client(0), NEW_TOKEN).await.unwrap_err();
 
-    site.restart_with(2, &[("IDP_CONFIG", &moved), ("MUSTER_NEW_ISSUER", NEW_ISSUER)]);
-    site.replicas.wait_ready();
+    for at in [2, 1] {
+        site.restart_with(at, &[("IDP_CONFIG", &moved), ("MUSTER_NEW_ISSUER", NEW_ISSUER)]);
+        site.replicas.wait_ready();
+    }
     site.wait_output(&["idp", "get-config"], NEW_ISSUER);
 }
 
 #[test]
-fn a_restart_does_not_undo_a_change_that_only_another_replica_has_received() {
+fn a_value_takes_effect_while_most_voters_have_it() {
     let mut site = Site::start(3, STAFF);
+    let connectors = |site: &Site| root_cli(&site.replicas, 0).ok(&["idp", "list-connector"]);
     site.restart_with(2, &[("IDP_CONNECTORS", NEXT)]);
+    site.wait_output(&["status"], "have no effect");
+    assert!(connectors(&site).contains("staff"));
+
+    site.restart_with(1, &[("IDP_CONNECTORS", NEXT)]);
     site.wait_output(&["idp", "list-connector"], "next");
 
-    let skipped = ["not applying an unchanged variable", "IDP_CONNECTORS"];
-    site.restart_with(1, &[]);
-    site.replicas.wait_log_line(1, &skipped);
-    site.replicas.wait_ready();
-
+    // The voter that is down might have either value.
     site.replicas.terminate(2);
     site.restart_with(0, &[]);
-    site.replicas.wait_log_line(0, &skipped);
-    let connectors = root_cli(&site.replicas, 0).ok(&["idp", "list-connector"]);
-    assert!(connectors.contains("next") && !connectors.contains("staff"), "{connectors}");
+    site.wait_output(&["status"], "have no effect");
+    assert!(connectors(&site).contains("next"));
 
     // A rollback is a change.
     site.replicas.launch(2);

@@ -75,7 +75,7 @@ async fn line_breaks_are_ignored_unless_a_client_secret_is_stored_with_one() {
     let start = |replicas: &mut Replicas, end: &str| {
         let applied = |replicas: &Replicas| {
             let log = fs::read_to_string(replicas.log_path(0)).unwrap_or_default();
-            log.matches("applied the cluster role bindings").count()
+            log.matches("applied the OIDC configuration").count()
         };
         let (before, mut command) = (applied(replicas), replicas.command(0));
         for (name, value) in environment(&VARIABLES) {
@@ -94,7 +94,12 @@ async fn line_breaks_are_ignored_unless_a_client_secret_is_stored_with_one() {
     assert_eq!(login_secret(&client).await, "of-pachd");
     assert_console_is_accepted(&replicas).await;
 
-    store_line_breaks(&client).await;
+    // Without the variables, commands own the secrets.
+    replicas.terminate(0);
+    let mut command = replicas.command(0);
+    replicas.launch_command(0, command.arg("--data-key-file").arg(&key));
+    replicas.wait_ready();
+    store_line_breaks(&replicas.client(0)).await;
     replicas.terminate(0);
     let client = start(&mut replicas, "\r\n");
     assert_eq!(login_secret(&client).await, "of-pachd\r\n");

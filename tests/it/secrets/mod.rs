@@ -4,4 +4,5 @@ mod changed_configuration;
 mod data_key;
 mod environment_secrets;
 mod leaks;
+mod owners;
 mod redirected_output;

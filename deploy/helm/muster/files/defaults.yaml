@@ -115,6 +115,9 @@ license:
   enterpriseSecret: {value: "", existingSecret: ""}
   publicKeys: []
   publicKeySecret: ""
+setup:
+  adminGroups: []
+  connectors: {value: [], existingSecret: ""}
 auth:
   enabled: true
   rootToken: {value: "", existingSecret: ""}
@@ -124,6 +127,7 @@ auth:
   localhostIssuer: true
   userAccessibleIssuerHost: ""
   trustedPeers: []
+  commandLineClient: true
   roleBindings: {}
 identity:
   host: ""

@@ -3,6 +3,7 @@
 
 # Values for which Pachyderm's chart has another default.
 defaults:
+  auth.commandLineClient: false
   ingress.tls.enabled: false
   sharedPort.enabled: true
   sharedPort.tls.enabled: false

@@ -1,5 +1,5 @@
 {{/*
-The new values of the replicas, for the check before an upgrade. It gets none from your own Secrets and ConfigMaps,
+The new values of the replicas, for the check before an upgrade. It validates none from your own Secrets and ConfigMaps,
 because the same upgrade may be about to create or correct those.
 */}}
 
@@ -8,7 +8,7 @@ because the same upgrade may be about to create or correct those.
 {{- $data := dict -}}
 {{- if include "muster.hasLicense" . -}}
   {{- $data = include "muster.identityConfig" . | fromYaml -}}
-  {{- range $keys := include "muster.pachydermSecrets" . | fromYaml -}}
+  {{- range $keys := omit (include "muster.pachydermSecrets" . | fromYaml) "setup" -}}
     {{- $data = merge $data (omit $keys "root-token" "enterprise-secret" "pachd-oauth-client-secret") -}}
   {{- end -}}
 {{- end -}}
@@ -53,6 +53,11 @@ because the same upgrade may be about to create or correct those.
 {{- else if hasKey $data (get $ownKeys .name) }}
 - {name: {{ .name }}, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: {{ get $ownKeys .name }}, optional: true}}}
 {{- end }}
+{{- end }}
+{{- /* The check only compares the IDs in it with the stored ones. */}}
+{{- with and (include "muster.hasLicense" .) .Values.identity.connectors.existingSecret }}
+- name: MUSTER_UPGRADE_CONNECTORS
+  valueFrom: {secretKeyRef: {name: {{ quote . }}, key: upstream-idps, optional: true}}
 {{- end }}
 {{- /* The replica requires this together with LICENSE_KEY, but accepts any value. */}}
 {{- if hasKey $data (get $ownKeys "LICENSE_KEY") }}

@@ -269,7 +269,7 @@ containers:
     resources:
       requests: {cpu: 10m, memory: 32Mi}
       {{- if $newValues }}
-      # Before a new release, the check holds a snapshot of the group in memory.
+      # The check holds a snapshot of the group in memory.
       limits: {cpu: 500m, memory: {{ dig "limits" "memory" "2Gi" (.Values.resources | default dict) | toJson }}}
       {{- else }}
       limits: {cpu: 500m, memory: 128Mi}

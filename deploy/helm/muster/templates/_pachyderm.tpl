@@ -66,7 +66,7 @@
   secret: {{ include "muster.secretOf" (list . $identity.clients "identity-extras") | quote }}
   key: additional-oidc-clients
 {{- end }}
-{{- if .Values.auth.trustedPeers }}
+{{- if or .Values.auth.trustedPeers .Values.auth.commandLineClient }}
 - {variable: TRUSTED_PEERS, configMap: {{ $prefix }}-identity-config, key: trusted-peers}
 {{- end }}
 {{- if include "muster.roleBindings" . }}
@@ -108,6 +108,8 @@ identity:
   upstream-idps: {{ include "muster.connectors" . | quote }}
 identity-extras:
   additional-oidc-clients: {{ include "muster.ownValue" .Values.identity.clients | quote }}
+setup:
+  upstream-idps: {{ include "muster.ownValue" .Values.setup.connectors | quote }}
 auth:
   root-token: {{ include "muster.ownValue" .Values.auth.rootToken | quote }}
   {{- if include "muster.hasAuth" . }}
@@ -129,6 +131,19 @@ auth:
 {{- else -}}
 {{ include "muster.ownValue" .Values.identity.connectors }}
 {{- end -}}
+{{- end -}}
+
+{{/* The Secret with the connectors of a new group, if there is one. */}}
+{{- define "muster.setupSecret" -}}
+{{- with .Values.setup.connectors -}}
+{{ if or .value .existingSecret }}{{ include "muster.secretOf" (list $ . "setup") }}{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{- define "muster.setupRoles" -}}
+{{- $roles := dict -}}
+{{- range .Values.setup.adminGroups }}{{ $_ := set $roles (print "group:" (trimPrefix "group:" .)) (list "clusterAdmin") }}{{ end -}}
+{{ with $roles }}{{ toJson . }}{{ end }}
 {{- end -}}
 
 {{- define "muster.roleBindings" -}}
@@ -213,5 +228,10 @@ oidc-clients: |
   - id: {{ .Values.auth.clientID | quote }}
     name: {{ .Values.auth.clientID | quote }}
     redirect_uris: [{{ include "muster.redirectURI" . | quote }}]
-trusted-peers: {{ toJson .Values.auth.trustedPeers | quote }}
+{{- $peers := .Values.auth.trustedPeers }}
+{{- if .Values.auth.commandLineClient }}
+  - {id: muster-cli, name: Muster command line, public: true, device_flow: true}
+  {{- $peers = append $peers "muster-cli" | uniq }}
+{{- end }}
+trusted-peers: {{ toJson $peers | quote }}
 {{- end -}}

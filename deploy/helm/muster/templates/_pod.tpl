@@ -140,6 +140,9 @@ spec:
         {{- range $variableFiles }}
         - {name: variable-{{ .key }}, mountPath: /etc/muster/variables/{{ .key }}, readOnly: true}
         {{- end }}
+        {{- if include "muster.setupSecret" . }}
+        - {name: setup, mountPath: /etc/muster/setup, readOnly: true}
+        {{- end }}
         - {name: tmp, mountPath: /tmp}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
@@ -202,6 +205,14 @@ spec:
         secretName: {{ quote .secret }}
         defaultMode: 288
         items: [{key: {{ .key }}, path: {{ .key }}}]
+        optional: true
+    {{- end }}
+    {{- with include "muster.setupSecret" . }}
+    - name: setup
+      secret:
+        secretName: {{ quote . }}
+        defaultMode: 288
+        items: [{key: upstream-idps, path: upstream-idps}]
         optional: true
     {{- end }}
     - name: tmp

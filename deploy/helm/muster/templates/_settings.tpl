@@ -58,6 +58,10 @@ variable-file:
   - {{ .variable }}=/etc/muster/variables/{{ .key }}/{{ .key }}
 {{- end }}
 {{- end }}
+setup-roles: {{ include "muster.setupRoles" . | quote }}
+{{- if include "muster.setupSecret" . }}
+setup-connectors-file: /etc/muster/setup/upstream-idps
+{{- end }}
 license-public-key:
 {{- range $index, $_ := .Values.license.publicKeys }}
   - /etc/muster/trust/authority-{{ $index }}.pub

@@ -120,6 +120,16 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- if and (contains "://" .identity.host) (not .identity.issuer) -}}
   {{- fail "identity.host (or proxy.host) must be a host without a scheme: for HTTPS, set identity.https" -}}
 {{- end -}}
+{{- $setsUpConnectors := or .setup.connectors.value .setup.connectors.existingSecret -}}
+{{- if and (or .setup.adminGroups $setsUpConnectors) (not (include "muster.hasAuth" (dict "Values" .))) -}}
+  {{- fail "setup needs license.key and auth.enabled" -}}
+{{- end -}}
+{{- if and .setup.adminGroups (or .auth.roleBindings .identity.mockConnector) -}}
+  {{- fail "setup.adminGroups excludes auth.roleBindings and identity.mockConnector, which own the roles" -}}
+{{- end -}}
+{{- if and $setsUpConnectors (or .identity.connectors.value .identity.connectors.existingSecret .identity.mockConnector) -}}
+  {{- fail "setup.connectors excludes identity.connectors and identity.mockConnector, which own the connectors" -}}
+{{- end -}}
 {{- if ne (empty .tls.certificate) (empty .tls.key) -}}
   {{- fail "tls.certificate and tls.key must be set together" -}}
 {{- end -}}

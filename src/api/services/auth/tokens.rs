@@ -13,6 +13,7 @@ use muster_pachyderm::auth_v2::{
     RevokeAuthTokenResponse, RevokeAuthTokensForUserRequest, RevokeAuthTokensForUserResponse,
     RotateRootTokenRequest, RotateRootTokenResponse, TokenInfo,
 };
+use muster_replica::health::Declared;
 use muster_replica::status::require_expanded;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
@@ -24,6 +25,7 @@ use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
 use super::{AuthService, pagination};
+use crate::owners::refuse_if_owned;
 use crate::services::with_user_prefix;
 use crate::times::{check_time, check_ttl};
 use crate::warnings::with_warnings;
@@ -65,11 +67,9 @@ impl AuthService {
         let given = request.into_inner().root_token;
         let environment = &self.server.config.environment;
         // Pachyderm's rule. A token in a file without `ACTIVATE_AUTH` applies only when it changes.
-        if environment.activates_auth && environment.root_token.is_some() {
-            let wrong = Status::failed_precondition(
-                "RotateRootToken() is disabled when the root token is configured in the \
-                 environment",
-            );
+        let text =
+            "RotateRootToken() is disabled when the root token is configured in the environment";
+        if let Err(wrong) = refuse_if_owned(self.server, &Declared::RootToken, text) {
             return self.reject_if_authorized(&call, wrong).await;
         }
         if let Err(wrong) = check_root_token(&given) {

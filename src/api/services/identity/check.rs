@@ -10,6 +10,7 @@ use muster_proto::v1::{
     CheckConnectorRequest, CheckConnectorResponse, ConnectorState, ListConnectorStatesRequest,
     ListConnectorStatesResponse, Removal, Removals,
 };
+use muster_replica::health::Declared;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::identity::connectors as stored;
@@ -20,6 +21,7 @@ use tonic::{Response, Status};
 
 use super::connectors::{issuer, warnings};
 use super::{ID_NOT_FOUND, IdentityService, RpcResult, with_warnings};
+use crate::owners::refuse_if_owned;
 use crate::services::management::directories::{limited, removal_at};
 
 const PREVIEW_TIME_MAX: Duration = Duration::from_secs(30);
@@ -35,10 +37,9 @@ impl IdentityService {
         let given = given.ok_or_else(|| required("CheckConnectorRequest", "Connector"))?;
         let has_config = validation::config_text(&given).is_some();
         // A caller that cannot create connectors must not make the server contact other hosts.
-        if has_config && self.server.config.environment.identity.connectors.is_some() {
-            let reason =
-                "connectors are set via environment: only stored connectors can be checked";
-            return Err(Status::failed_precondition(reason));
+        if has_config {
+            let text = "only stored connectors can be checked";
+            refuse_if_owned(self.server, &Declared::Connectors, text)?;
         }
 
         let complete = match state.identity().connectors().get(&given.id) {

@@ -11,14 +11,16 @@ use muster_pachyderm::identity_v2::{
     DeleteOidcClientResponse, GetOidcClientRequest, GetOidcClientResponse, ListOidcClientsRequest,
     ListOidcClientsResponse, OidcClient, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
-use muster_replica::Call;
+use muster_replica::health::Declared;
 use muster_replica::status::require_expanded;
 use muster_replica::status::required;
+use muster_replica::{Call, CallError};
 use muster_state::State;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error};
+use crate::middleware::metadata_size::is_from_pachd;
 use crate::services::id_conflicts;
 
 /// The metadata key with the names of the fields to update, separated by commas. Without it, empty
@@ -32,12 +34,28 @@ impl IdentityService {
         call: Call,
         request: Request<CreateOidcClientRequest>,
     ) -> Result<CreateOidcClientResponse, Status> {
-        self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let owner = owner(request.metadata());
+        let is_pachd = is_from_pachd(request.metadata());
         let given = request.into_inner().client;
         let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
+        if let Some(declared) = self.declared_client(&state, &asked.id)? {
+            if declared != asked && !is_pachd {
+                return Err(CallError::Owned(Declared::Client(asked.id)).into());
+            }
+            // After "already exists", pachd would try to replace the client, and exit at the refusal.
+            id_conflicts::warn_if_other_application(&declared, &asked);
+            return Ok(CreateOidcClientResponse { client: Some(asked) });
+        }
         let client = self.store_new_client(call, asked, owner, None).await?;
         Ok(CreateOidcClientResponse { client: Some(client) })
+    }
+
+    /// The stored client, if a setting owns it.
+    fn declared_client(&self, state: &State, id: &str) -> Result<Option<OidcClient>, Status> {
+        let stored = state.identity().clients().get(id);
+        let is_owned = |_: &_| self.server.votes().is_owned(&Declared::Client(id.to_owned()));
+        stored.filter(is_owned).map(|client| self.with_secret(client)).transpose()
     }
 
     pub(super) async fn store_new_client(

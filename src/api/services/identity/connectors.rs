@@ -13,6 +13,7 @@ use muster_pachyderm::identity_v2::{
     UpdateIdpConnectorResponse,
 };
 use muster_proto::v1::{CountConnectorUsersRequest, CountConnectorUsersResponse};
+use muster_replica::health::Declared;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
@@ -22,6 +23,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error, with_warnings};
+use crate::owners::refuse_if_owned;
 
 /// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
 /// version of grpc-go. Older versions use grpc-go 1.40 or earlier and read only the text.
@@ -188,13 +190,11 @@ impl IdentityService {
     }
 
     fn reject_if_set_by_environment(&self, verb: &str) -> Result<(), Status> {
-        if self.server.config.environment.identity.connectors.is_none() {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(format!(
+        let text = format!(
             "identity.{verb}IDPConnector() is disabled when the Identity Connectors are set via \
              environment."
-        )))
+        );
+        refuse_if_owned(self.server, &Declared::Connectors, &text)
     }
 
     pub(super) fn require_no_faults(

@@ -9,12 +9,14 @@ use muster_pachyderm::identity_v2::{
     SetIdentityServerConfigRequest, SetIdentityServerConfigResponse,
 };
 use muster_replica::Call;
+use muster_replica::health::Declared;
 use muster_replica::status::required;
 use muster_state::State;
 use tonic::{Request, Response, Status};
 
 use super::issuer_probe;
 use super::{IdentityService, setup_error, with_warnings};
+use crate::owners::refuse_if_owned;
 
 impl IdentityService {
     pub(super) async fn configure(
@@ -26,12 +28,12 @@ impl IdentityService {
         let is_forced = request.metadata().contains_key(FORCE_ISSUER);
         let given = request.into_inner().config;
         let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
-        if self.server.config.environment.identity.settings.is_some() {
-            return Err(Status::failed_precondition(
-                "identity.SetIdentityServerConfig() is disable when the Identity Config is set via \
-                 environment.",
-            ));
-        }
+        refuse_if_owned(
+            self.server,
+            &Declared::Issuer,
+            "identity.SetIdentityServerConfig() is disable when the Identity Config is set via \
+             environment.",
+        )?;
 
         let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
         let changes = check_change(&state, &mut config)?;
