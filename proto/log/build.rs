@@ -45,6 +45,7 @@ const OPTIONAL_TIMES: &[&str] = &[
     "Incident.outage_start",
     "IssueUserToken.id_token_issued",
     "KnownUser.groups_seen",
+    "ManagedCluster.dropped_policies",
     "ManagedCluster.enrolled",
     "ManagedCluster.lost_policies",
     "ManagedCluster.second_agent_seen",
@@ -55,6 +56,7 @@ const OPTIONAL_TIMES: &[&str] = &[
     "ReceiverRecord.skipped",
     "RecipientRecord.failing_since",
     "RefreshRecord.lease_ends",
+    "SyncReport.kept_policies",
     "UserLock.id_tokens_ended",
 ];
 

@@ -88,6 +88,20 @@ impl crate::Account {
     }
 }
 
+impl crate::KnownUser {
+    /// Until when each cluster gets the user's groups because of a login.
+    pub fn cluster_logins(&self) -> impl Iterator<Item = (String, LogTime)> {
+        self.cluster_logins_us
+            .iter()
+            .map(|(cluster, until)| (cluster.clone(), Stored::load(*until)))
+    }
+
+    pub fn set_cluster_logins(&mut self, logins: impl IntoIterator<Item = (String, LogTime)>) {
+        let logins = logins.into_iter().map(|(cluster, until)| (cluster, until.store()));
+        self.cluster_logins_us = logins.collect();
+    }
+}
+
 impl crate::RecordRollback {
     pub fn seen(&self) -> impl Iterator<Item = LogTime> {
         self.seen_us.iter().copied().map(Stored::load)

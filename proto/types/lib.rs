@@ -12,7 +12,7 @@ pub mod v1 {
 }
 
 muster_proto_support::masked! {
-    v1::SyncRequest { id, received, report, wait, group, state_time, access_request, wants_policies } hides { secret }
+    v1::SyncRequest { id, received, report, wait, group, access_request, wants_policies, installation } hides { secret }
     v1::SubmitAccessRequest { id, digest, index, is_last } hides { secret, facts }
     v1::SubmitSecretsRequest { id, rotation, client_id } hides { secret, cluster_secret, client_secret }
 }

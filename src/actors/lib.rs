@@ -33,17 +33,16 @@ pub mod backup;
 pub mod context;
 mod deleted_connectors;
 pub mod directory;
+mod fleet_problems;
 pub mod heartbeat;
 pub mod identity;
 pub mod license;
 pub mod management;
 pub mod monitor;
 pub mod notifier;
-mod orphaned_locks;
 mod owners;
 mod proposer;
 pub mod session;
-mod unknown_clusters;
 
 use std::time::Duration;
 

@@ -4,21 +4,17 @@
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
-//! writing of renewals, and the search for unknown clusters; on the leader, the end of policies and
-//! the adoption of orphaned locks.
+//! writing of renewals, and the search for problems of the fleet; on the leader, the end of policies.
 //!
 //! After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
 //! the renewal of an unchanged report, so the renewals of a whole second join one batch.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
-use actix::{
-    Actor, AsyncContext as _, Context, Handler, Message, ResponseActFuture, ResponseFuture,
-    WrapFuture as _,
-};
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
 use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
@@ -33,8 +29,7 @@ use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
-const ADOPTION_INTERVAL: Duration = Duration::from_secs(2);
-const UNKNOWN_CLUSTERS_INTERVAL: Duration = Duration::from_secs(5);
+const FLEET_PROBLEMS_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
 const TIME_WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(5);
@@ -49,8 +44,6 @@ pub struct ManagementActor {
     /// The renewals of the current interval, by the ID of their cluster.
     renewals: BTreeMap<String, SyncRecord>,
     is_writing: bool,
-    /// See [`crate::orphaned_locks::adopt`].
-    adopted_locks: BTreeSet<String>,
 }
 
 accept_commands!(ManagementActor, muster_state::owner::Management);
@@ -78,11 +71,7 @@ struct RemoveEnded;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
-struct AdoptLocks;
-
-#[derive(Clone, Copy, Message)]
-#[rtype(result = "()")]
-struct FindUnknownClusters;
+struct FindFleetProblems;
 
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
@@ -91,7 +80,6 @@ impl ManagementActor {
             waiting: VecDeque::new(),
             renewals: BTreeMap::new(),
             is_writing: false,
-            adopted_locks: BTreeSet::new(),
         }
     }
 
@@ -135,16 +123,9 @@ impl ReplicaActor for ManagementActor {
 
     fn start_timers(&self, context: &mut Self::Context) {
         self.server.management.every(
-            ADOPTION_INTERVAL,
-            On::Leader,
-            AdoptLocks,
-            self.server,
-            context,
-        );
-        self.server.management.every(
-            UNKNOWN_CLUSTERS_INTERVAL,
+            FLEET_PROBLEMS_INTERVAL,
             On::AllReplicas,
-            FindUnknownClusters,
+            FindFleetProblems,
             self.server,
             context,
         );
@@ -220,21 +201,11 @@ impl Handler<RemoveEnded> for ManagementActor {
     }
 }
 
-impl Handler<FindUnknownClusters> for ManagementActor {
+impl Handler<FindFleetProblems> for ManagementActor {
     type Result = ();
 
-    fn handle(&mut self, _: FindUnknownClusters, _: &mut Self::Context) {
-        crate::unknown_clusters::check(self.server);
-    }
-}
-
-impl Handler<AdoptLocks> for ManagementActor {
-    type Result = ResponseActFuture<Self, ()>;
-
-    fn handle(&mut self, _: AdoptLocks, _: &mut Self::Context) -> Self::Result {
-        let adoption =
-            crate::orphaned_locks::adopt(self.server, std::mem::take(&mut self.adopted_locks));
-        Box::pin(adoption.into_actor(self).map(|done, this, _| this.adopted_locks = done))
+    fn handle(&mut self, _: FindFleetProblems, _: &mut Self::Context) {
+        crate::fleet_problems::check(self.server);
     }
 }
 

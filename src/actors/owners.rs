@@ -11,6 +11,7 @@ use muster_replica::health::{Declared, Votes};
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::auth::bindings::Resource;
+use muster_state::fleet::OWN_ID;
 
 use crate::context::ServerContext;
 
@@ -19,6 +20,7 @@ pub(crate) fn needs_check(call: &Call, kind: &Kind) -> bool {
     let may_change_declared = matches!(
         kind,
         Kind::RemoveLicenseAndClusters(_)
+            | Kind::DeleteCluster(_)
             | Kind::DeactivateEnterprise(_)
             | Kind::DeactivateAuth(_)
             | Kind::ConfigureAuth(_)
@@ -72,7 +74,12 @@ impl ServerContext {
     fn changed(&self, before: &State, after: &State) -> impl Iterator<Item = Declared> {
         let (old, new) = (before.identity(), after.identity());
         let is_licensed = |state: &State| {
-            (state.licensing().record().is_some(), state.enterprise().registration().is_some())
+            let is_registered = state.enterprise().registration().is_some();
+            (
+                state.licensing().record().is_some(),
+                is_registered,
+                state.fleet().get(OWN_ID).is_some(),
+            )
         };
         // The encryption is not deterministic.
         let login = |state: &State| {

@@ -14,7 +14,7 @@ use muster_cluster::offline::{
 use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::state_machine::StateMachine as _;
 use muster_cluster::types::{ReplicaId, Timestamp};
-use muster_log::RestoreCause;
+use muster_log::{CarriedOver, RestoreCause};
 use muster_replica::secret_counts::{SecretCounts, is_key_of_group};
 use muster_replica::{ActivationCodeCipher, Machine};
 use muster_state::restore::{INDEX_MARGIN, RestoreOptions};
@@ -196,9 +196,20 @@ pub fn restore(
     Ok(offline::create_group::<Machine>(folder, &new_group, state)?)
 }
 
-/// Like [`restore`], in the open folder of a starting replica.
+/// The group's newest backup that can be read, if it is newer than the chosen one.
+#[derive(Debug, Default)]
+pub struct NewerBackup {
+    /// With its name.
+    pub found: Option<(String, State)>,
+    /// Why a still newer one cannot be used, or none could be looked for.
+    pub problem: Option<String>,
+}
+
+/// Like [`restore`], in the open folder of a starting replica, and with the locks and revocations of
+/// the `newer` backup.
 pub fn restore_in(
     verified: RestorableSnapshot,
+    newer: NewerBackup,
     predecessor: Predecessor,
     folder: &mut DataFolder,
     name: &str,
@@ -209,6 +220,12 @@ pub fn restore_in(
     let log_end = LogEnd { index: meta.index, term: meta.term };
     let new_group =
         prepare_new_group(&mut state, cause, name, predecessor, log_end, changes.drop_tokens);
+    let (backup, newer_state) = newer.found.unzip();
+    let (backup, problem) = (backup.unwrap_or_default(), newer.problem.unwrap_or_default());
+    state.carry_over(
+        newer_state.as_ref(),
+        CarriedOver { backup, problem, ..CarriedOver::default() },
+    );
     offline::create_group_in::<Machine>(folder, &new_group, state)
 }
 

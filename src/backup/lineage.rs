@@ -197,6 +197,14 @@ fn suspects(backups: &[StoredBackup]) -> Vec<BackupName> {
     [restored, originals].concat()
 }
 
+/// The backups of `group` and of its relatives, newest first.
+pub fn newest_of_family(group: GroupId, backups: &[StoredBackup]) -> Vec<BackupName> {
+    let own = family(Predecessor::group(group).group);
+    let mut related: Vec<_> = backups.iter().filter(|it| family(it.name.group) == own).collect();
+    related.sort_by_key(|it| order(it));
+    related.into_iter().rev().map(|it| it.name).collect()
+}
+
 /// The groups that seem to have replaced `group`, which a backup at `now` would disprove.
 pub fn apparent_successors(group: GroupId, backups: &[StoredBackup], now: i64) -> Vec<u64> {
     let spans = spans(backups);

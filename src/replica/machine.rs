@@ -162,7 +162,9 @@ mod tests {
         let files =
             std::fs::read_dir(released).unwrap().map(|it| it.unwrap().path().join("snapshot"));
         let mut compared = 0;
-        for file in files.filter(|file| file.is_file()) {
+        // `tests/released/check` restores the encrypted ones.
+        let is_plain = |bytes: Vec<u8>| !bytes.starts_with(b"MUSTENC");
+        for file in files.filter(|file| std::fs::read(file).is_ok_and(is_plain)) {
             let chunks = muster_cluster::snapshot::read(&file).unwrap();
             // The first chunks belong to Raft, and are no records of the state.
             let stored = history(chunks.filter_map(|chunk| Record::decode(chunk.unwrap()).ok()));

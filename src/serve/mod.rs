@@ -65,7 +65,6 @@ use muster_monitoring::gauges;
 use muster_monitoring::gauges::FleetScanner;
 use muster_replica::health::Check;
 use muster_replica::{ActivationCodeCipher, Machine, Node, Reader, Replica};
-use muster_state::unknown_clusters::Refusals;
 use muster_web::ops;
 use muster_web::ops::Ops;
 use tokio::net::TcpListener;
@@ -262,7 +261,6 @@ async fn start(
         reported: ReportedCache::default(),
         connectors: resources.connectors,
         local_sessions: LocalSessions::default(),
-        refusals: Refusals::default().into(),
         login_port: login_address.map(|address| address.port()),
         relying_party: resources.relying_party,
         notifications: resources.notifications,

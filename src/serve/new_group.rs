@@ -298,12 +298,13 @@ impl<'a> FirstStart<'a> {
             return startup::bootstrap(plan, folder, self.listener, self.tls.clone()).await;
         };
 
-        let SelectedBackup { name, snapshot, predecessor } = *backup;
+        let SelectedBackup { name, snapshot, newer, predecessor } = *backup;
         self.ops.set_start_status(format!("restoring {name}"));
         let clusters = snapshot.state.fleet().len();
         let restore = || {
             disaster_recovery::restore_in(
                 snapshot,
+                newer,
                 predecessor,
                 folder,
                 &config.name,

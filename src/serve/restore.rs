@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::disaster_recovery::{NewerBackup, RestorableSnapshot};
 use muster_backup::lineage::Predecessor;
 use muster_backup::{
     BackupError, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery, lineage,
@@ -13,6 +13,8 @@ use muster_base::runtime::supervisor;
 use muster_config::Config;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many backups are tried in search of the newest one that can be read.
+const NEWER_ATTEMPTS_MAX: usize = 8;
 /// The chart has its own name for the setting.
 const SETTING: &str = "--restore (Helm: restore.backup)";
 
@@ -94,6 +96,7 @@ impl RestoreError {
 pub(super) struct SelectedBackup {
     pub(super) name: String,
     pub(super) snapshot: RestorableSnapshot,
+    pub(super) newer: NewerBackup,
     pub(super) predecessor: Predecessor,
 }
 
@@ -139,71 +142,125 @@ fn may_be_unmounted(config: &Config, location: &Destination) -> bool {
     !folder.exists() && !config.owns_backup_folder(folder)
 }
 
+/// The backups in all locations.
+struct Backups<'a> {
+    config: &'a Config,
+    /// The first location, for messages.
+    source: String,
+    all: Vec<StoredBackup>,
+    origins: Vec<(BackupName, &'a Destination)>,
+}
+
+impl<'a> Backups<'a> {
+    async fn list(config: &'a Config) -> Result<Backups<'a>, RestoreError> {
+        let locations = locations(config);
+        let source = locations.first().map_or_default(ToString::to_string);
+        let mut all = Vec::<StoredBackup>::new();
+        let mut origins = Vec::new();
+        for (at, location) in locations.into_iter().enumerate() {
+            let mut found = list(location).await?;
+            // A group that was restored from the first location has continued in the second.
+            found.retain(|new| {
+                let is_related = all.iter().any(|it| lineage::is_related(it.name, new.name));
+                at == 0 || (is_related && all.iter().all(|it| it.name != new.name))
+            });
+            origins.extend(found.iter().map(|it| (it.name, location)));
+            all.extend(found);
+        }
+        Ok(Backups { config, source, all, origins })
+    }
+
+    fn location_of(&self, name: BackupName) -> Result<&Destination, RestoreError> {
+        let origin = self.origins.iter().find(|(stored, _)| *stored == name);
+        origin
+            .map(|(_, location)| *location)
+            .ok_or_else(|| RestoreError::NotFound { name, location: self.source.clone() })
+    }
+
+    async fn read(&self, name: BackupName) -> Result<RestorableSnapshot, RestoreError> {
+        let failed = |error| RestoreError::Load { name: name.to_string(), error };
+        let store = open(self.location_of(name)?).await.map_err(failed)?;
+        store.with_keys(self.config.backup_keys.clone()).load(name).await.map_err(failed)
+    }
+
+    async fn without_copies(&self) -> Vec<StoredBackup> {
+        let may_be_copy =
+            |name| async move { self.read(name).await.is_ok_and(|it| it.state.may_be_copy()) };
+        let real = lineage::without_copies(&self.all, may_be_copy).await;
+        if real.len() < self.all.len() {
+            tracing::info!(
+                count = self.all.len() - real.len(),
+                "ignoring the backups of an unconfirmed restore that ran beside another group"
+            );
+        }
+        real
+    }
+
+    async fn most_advanced(&self, newest: BackupName, real: &[StoredBackup]) -> BackupName {
+        let read_index = |name| async move { Some(self.read(name).await.ok()?.meta.index) };
+        lineage::most_advanced(newest, real, read_index).await
+    }
+
+    /// The newest of the `real` backups that can be read, if it is newer than the `chosen` one.
+    async fn newer_than(&self, chosen: &RestorableSnapshot, real: &[StoredBackup]) -> NewerBackup {
+        let mut names = lineage::newest_of_family(chosen.meta.group, real);
+        if let Some(&newest) = names.first() {
+            let best = self.most_advanced(newest, real).await;
+            names.sort_by_key(|name| *name != best);
+        }
+
+        let mut problem = None;
+        for name in names.into_iter().take(NEWER_ATTEMPTS_MAX) {
+            let reason = match self.read(name).await {
+                Ok(it) if !it.was_encrypted && self.config.backup_keys.id().is_some() => {
+                    "it is not encrypted, so it may be forged".to_owned()
+                }
+                Ok(it) => {
+                    let is_newer = it.meta.index > chosen.meta.index;
+                    let found = is_newer.then(|| (name.to_string(), it.state));
+                    return NewerBackup { found, problem };
+                }
+                Err(RestoreError::Load { error, .. }) => error.to_string(),
+                Err(error) => error.to_string(),
+            };
+            tracing::warn!(%name, reason, "cannot take locks and revocations from a backup");
+            problem.get_or_insert(format!("{name} cannot be used: {reason}"));
+        }
+        NewerBackup { found: None, problem }
+    }
+}
+
 /// Reads the backup with this name, or else the latest one. Calls `on_selected` before the download.
 pub(super) async fn load(
     config: &Config,
     wanted: Option<BackupName>,
     on_selected: impl Fn(BackupName),
 ) -> Result<SelectedBackup, RestoreError> {
-    let locations = locations(config);
-    let source = locations.first().map_or_default(ToString::to_string);
-    let mut backups = Vec::<StoredBackup>::new();
-    let mut origins = Vec::new();
-    for (at, location) in locations.into_iter().enumerate() {
-        let mut found = list(location).await?;
-        // A group that was restored from the first location has continued in the second.
-        found.retain(|new| {
-            let is_related = backups.iter().any(|it| lineage::is_related(it.name, new.name));
-            at == 0 || (is_related && backups.iter().all(|it| it.name != new.name))
-        });
-        origins.extend(found.iter().map(|it| (it.name, location)));
-        backups.extend(found);
-    }
-
-    let origins = &origins;
-    let source = &source;
-    let location_of = |name| {
-        let origin = origins.iter().find(|(stored, _)| *stored == name);
-        origin
-            .map(|(_, location)| *location)
-            .ok_or_else(|| RestoreError::NotFound { name, location: source.clone() })
-    };
-    let read = |name: BackupName| async move {
-        let failed = |error| RestoreError::Load { name: name.to_string(), error };
-        let store = open(location_of(name)?).await.map_err(failed)?;
-        store.with_keys(config.backup_keys.clone()).load(name).await.map_err(failed)
-    };
-
-    let may_be_copy = |name| async move { read(name).await.is_ok_and(|it| it.state.may_be_copy()) };
-    let real = lineage::without_copies(&backups, may_be_copy).await;
-    if real.len() < backups.len() {
-        tracing::info!(
-            count = backups.len() - real.len(),
-            "ignoring the backups of an unconfirmed restore that ran beside another group"
-        );
-    }
-
-    let mut name = select(&real, wanted, source)?;
+    let backups = Backups::list(config).await?;
+    let real = backups.without_copies().await;
+    let mut name = select(&real, wanted, &backups.source)?;
     if wanted.is_none() {
-        let read_index = |name| async move { Some(read(name).await.ok()?.meta.index) };
-        name = lineage::most_advanced(name, &real, read_index).await;
+        name = backups.most_advanced(name, &real).await;
     }
     // A backup that no location has must fail before it is announced.
-    location_of(name)?;
+    backups.location_of(name)?;
 
     on_selected(name);
-    let snapshot = read(name).await?;
-    if wanted.is_none() {
+    let snapshot = backups.read(name).await?;
+    let newer = if wanted.is_some() {
+        backups.newer_than(&snapshot, &real).await
+    } else {
         check_latest(config, name, &snapshot)?;
-    }
+        NewerBackup::default()
+    };
 
-    if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
+    if let Some(ahead) = backups.all.iter().rfind(|it| lineage::is_dated_ahead(it)) {
         tracing::warn!(
             name = %ahead.name,
             "a backup is dated in the future: check the clocks of the replicas and of the storage"
         );
     }
-    prepare(config, name.to_string(), snapshot, Predecessor::backup(name, &backups))
+    prepare(config, name.to_string(), snapshot, newer, Predecessor::backup(name, &backups.all))
 }
 
 /// Reads a backup or a snapshot, which may be encrypted.
@@ -221,7 +278,12 @@ pub(super) async fn load_file(
     let snapshot =
         loaded.await.map_err(|error| RestoreError::Load { name: name.clone(), error })?;
     let predecessor = Predecessor::group(snapshot.meta.group);
-    prepare(config, name, snapshot, predecessor)
+    // The file may be all that is left, so the restore does not wait for the store.
+    let newer = match Backups::list(config).await {
+        Ok(backups) => backups.newer_than(&snapshot, &backups.without_copies().await).await,
+        Err(error) => NewerBackup { found: None, problem: Some(error.to_string()) },
+    };
+    prepare(config, name, snapshot, newer, predecessor)
 }
 
 /// Checks the data key, and resets the clock if the settings say so.
@@ -229,6 +291,7 @@ fn prepare(
     config: &Config,
     name: String,
     mut snapshot: RestorableSnapshot,
+    newer: NewerBackup,
     predecessor: Predecessor,
 ) -> Result<SelectedBackup, RestoreError> {
     let unsuitable = |reason| RestoreError::Unsuitable { name: name.clone(), reason };
@@ -249,7 +312,7 @@ fn prepare(
     if config.restore_changes.reset_clock {
         snapshot = snapshot.with_reset_clock().map_err(|error| unsuitable(error.to_string()))?;
     }
-    Ok(SelectedBackup { name, snapshot, predecessor })
+    Ok(SelectedBackup { name, snapshot, newer, predecessor })
 }
 
 fn select(

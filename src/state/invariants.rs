@@ -128,8 +128,8 @@ fn first_broken_of_cache(state: &State) -> Option<&'static str> {
 
 fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
     // The number of unknown clusters is within its limit, and no heartbeat is in the future.
-    let mut unknown = state.quarantine().unknown_clusters();
-    if state.quarantine().unknown_count() > limits::UNKNOWN_CLUSTERS_MAX
+    let mut unknown = state.unknown_clusters().iter();
+    if state.unknown_clusters().count() > limits::UNKNOWN_CLUSTERS_MAX
         || unknown.any(|(_, it)| it.last_heartbeat > state.time())
     {
         return Some("QUARANTINE-1");

@@ -228,6 +228,14 @@ pub enum Feature {
     AuditBlocks,
     /// The event of a near limit of clusters has their number.
     CountedQuota,
+
+    // Level 13
+    /// What an agent keeps beyond this state is stored in its own row, and concerns no other cluster.
+    OwnRows,
+    /// Unknown clusters are also listed outside a quarantine.
+    ListedUnknownClusters,
+    /// Users have the clusters at which they have signed in, and only those get their groups.
+    ClusterLogins,
 }
 
 impl Feature {
@@ -317,6 +325,7 @@ impl Feature {
             | Self::PlainRecords
             | Self::CountedQuota
             | Self::AuditBlocks => 12,
+            Self::OwnRows | Self::ListedUnknownClusters | Self::ClusterLogins => 13,
         }
     }
 }

@@ -7,10 +7,10 @@
 //!
 //! ```text
 //! rejection limits secret level owner texts names versions selector access rpcs
-//! license enterprise quarantine auth audit server_info restart_lease
+//! license enterprise quarantine unknown_clusters auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
-//! registration unknown_clusters idempotency restore clock_reset rehearsal comparison invariants
+//! registration idempotency restore carry_over clock_reset rehearsal comparison invariants
 //! ```
 //!
 //! A command belongs to the last subject that it needs. Rules that several commands share borrow
@@ -24,6 +24,7 @@
 pub mod access;
 pub mod audit;
 pub mod auth;
+pub mod carry_over;
 mod clock_reset;
 pub mod command;
 mod comparison;
@@ -87,6 +88,7 @@ use self::notifications::Receivers;
 use self::quarantine::Quarantine;
 use self::registration::clusters::is_first_registration;
 use self::server_info::ServerInfo;
+use self::unknown_clusters::UnknownClusters;
 pub use muster_log::time;
 
 pub use self::time::LogTime;
@@ -108,6 +110,7 @@ pub struct State {
     auth: AuthState,
     identity: IdentityState,
     quarantine: Quarantine,
+    unknown_clusters: UnknownClusters,
     audit: AuditLog,
     receivers: Receivers,
     management: Management,
@@ -134,6 +137,7 @@ impl Default for State {
             auth: AuthState::default(),
             identity: IdentityState::default(),
             quarantine: Quarantine::default(),
+            unknown_clusters: UnknownClusters::default(),
             audit: AuditLog::default(),
             receivers: Receivers::default(),
             management: Management::default(),
@@ -334,6 +338,10 @@ impl State {
 
     pub fn server(&self) -> &ServerInfo {
         &self.server
+    }
+
+    pub fn unknown_clusters(&self) -> &UnknownClusters {
+        &self.unknown_clusters
     }
 
     pub fn quarantine(&self) -> &Quarantine {

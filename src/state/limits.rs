@@ -80,6 +80,13 @@ pub const PREVIOUS_SECRET_LIFETIME_MAX: Duration = Duration::from_hours(7 * 24);
 /// Listed unknown clusters after a restore: operators read the list before confirming.
 pub const UNKNOWN_CLUSTERS_MAX: usize = 1_000;
 
+/// The list of what a restore has taken from a newer backup is one record of a snapshot.
+pub const CARRIED_OVER_BYTES_MAX: usize = 512 << 10;
+
+/// The clusters that are stored for each user as those at which they have signed in. Older logins are in the
+/// access reports.
+pub const CLUSTER_LOGINS_MAX: usize = 32;
+
 /// Heartbeats in one command: limits the time to apply one entry.
 pub const HEARTBEATS_PER_COMMAND_MAX: usize = 4096;
 

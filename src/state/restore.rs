@@ -12,6 +12,7 @@ use crate::auth::tokens::AuthToken;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::time::LogTime;
+use crate::unknown_clusters::UnknownClusters;
 use crate::{State, owner};
 
 /// Added to the log index, so that no client of the previous group sees a smaller index than
@@ -50,6 +51,7 @@ impl State {
         self.agent_handler().note_lost_id_tokens();
         self.agent_handler().record_discarded_time(backup);
         let stored_backup = self.has(Feature::RestoreChecklist).then_some(backup);
+        self.unknown_clusters = UnknownClusters::default();
         self.quarantine.start(options.cause, self.time, stored_backup);
     }
 
@@ -59,8 +61,8 @@ impl State {
         self.identity.delete_sessions();
     }
 
-    /// The time of the unconfirmed restore that suspends older tokens. A rollback suspends none, because
-    /// any agent can claim one.
+    /// The time of the unconfirmed restore that suspends older tokens. A rollback suspends none: it is
+    /// noticed while the group serves, and the backup that shows it has the revocations.
     fn suspension_start(&self) -> Option<LogTime> {
         self.quarantine.since().filter(|_| self.quarantine.cause() != Some(RestoreCause::Rollback))
     }
@@ -126,6 +128,9 @@ impl ReplicatedCommand for ConfirmRestore {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         if state.quarantine.active.take().is_some() {
+            if !state.has(Feature::ListedUnknownClusters) {
+                state.unknown_clusters = UnknownClusters::default();
+            }
             state.agent_handler().repeat_locks();
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! The first record is the *summary*, whose counts show whether the others are complete. Long lists
 //! are split into *chunks*, one for each record. The records call cached responses *answers*, and
-//! the unknown clusters of the quarantine *strays*.
+//! the unknown clusters *strays*.
 
 use std::sync::Arc;
 
@@ -98,7 +98,8 @@ impl State {
             .chain(self.directories.records().map(Kind::Directory))
             .chain(self.management.records())
             .chain(self.restart_lease().cloned().map(Kind::RestartLease))
-            .chain(self.quarantine.records())
+            .chain(self.quarantine.record(self.unknown_clusters.unlisted_heartbeats))
+            .chain(self.unknown_clusters.records(self.entry()))
             .chain(self.audit.records(self.entry()))
             .map(|kind| Record { kind: Some(kind) })
     }
@@ -115,7 +116,7 @@ impl State {
             tokens: count(self.auth.tokens().len()),
             memberships: count(self.auth.groups().size()),
             logins: count(self.auth.logins().len()),
-            strays: count(self.quarantine.unknown_count()),
+            strays: count(self.unknown_clusters.count()),
             audit_records: count(self.audit.len()),
             revocations: count(self.auth.tokens().subject_revocations_len()),
             ended_tokens: count(self.auth.tokens().revocation_list_len()),
@@ -197,7 +198,7 @@ impl State {
         check_count("incidents", summary.incidents, self.incidents().len())?;
         check_count("receivers", summary.receivers, self.receivers.len())?;
         check_count("records of the management", summary.management, self.management.items())?;
-        check_count("strays", summary.strays, self.quarantine.unknown_count())?;
+        check_count("strays", summary.strays, self.unknown_clusters.count())?;
         check_count("audit records", summary.audit_records, self.audit.len())
     }
 
@@ -235,8 +236,11 @@ impl State {
             Kind::Memberships(records) => self.auth.load_memberships(records),
             Kind::Logins(records) => self.auth.load_logins(records)?,
             Kind::RestartLease(lease) => self.restart_lease = Some(lease.into()),
-            Kind::Quarantine(record) => self.quarantine.load(&record),
-            Kind::Strays(records) => self.quarantine.load_unknown_clusters(records)?,
+            Kind::Quarantine(record) => {
+                self.unknown_clusters.unlisted_heartbeats = record.untold;
+                self.quarantine.load(record);
+            }
+            Kind::Strays(records) => self.unknown_clusters.load(records)?,
             Kind::Audit(it) => self.audit.load_state(it)?,
             Kind::AuditRecords(records) => self.audit.load_records(self.entry(), records)?,
             Kind::AuditBlock(block) => self.audit.load_block(self.entry(), &block)?,

@@ -1,114 +1,155 @@
-//! The clusters whose heartbeats are refused outside a quarantine. They keep their license, so only
-//! Muster can tell that they need a repair.
+//! The senders of heartbeats with an unknown ID or a wrong secret. They keep their license, so only Muster
+//! can tell that they need a repair. Anybody can send such heartbeats, so the list is bounded.
 //!
-//! The audit log has the refusals of all replicas, but names only a few IDs a minute for each host,
-//! because anybody can send them. So each replica adds those that it has seen itself. No command depends
-//! on this.
+//! Snapshot records call an unknown cluster a *stray*, and the heartbeats beyond the limit *untold*.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::AuditRecord;
+use imbl::OrdMap;
+use muster_log::record::Kind;
+use muster_log::{AgentKind, StrayRecord, StrayRecords};
 
-use crate::names::check_visible;
-use crate::{LogTime, State, limits};
+use crate::level::{AppliedEntry, Feature};
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::{LogTime, limits};
 
-/// pachd sends one heartbeat per hour, so this covers two of them.
-const PERIOD: Duration = Duration::from_mins(135);
 /// A sender is gone when its next hourly heartbeat is missing.
-const SILENCE_MAX: Duration = Duration::from_mins(75);
-/// A registered cluster that was heard so shortly before is not the sender of a wrong secret.
-const LAST_SUCCESS_AGE_MIN: Duration = Duration::from_mins(55);
-/// A cluster keeps sending, unlike somebody who has mistyped an ID.
-const REPETITION_TIME_MIN: Duration = Duration::from_mins(1);
-const RECORDS_READ_MAX: usize = 20_000;
+pub(crate) const SILENCE_MAX: Duration = Duration::from_mins(75);
+/// A full list is searched for gone senders only so often, because a flood keeps it full.
+const SEARCH_INTERVAL: Duration = Duration::from_mins(1);
 
-#[derive(Clone, Copy, Debug)]
-pub struct RefusedHeartbeats {
-    pub count: u64,
-    pub first: LogTime,
-    pub last: LogTime,
-}
-
-/// By the ID of the cluster, with a limited size.
 #[derive(Clone, Debug, Default)]
-pub struct Refusals(BTreeMap<String, RefusedHeartbeats>);
+pub struct UnknownClusters {
+    by_id: OrdMap<Arc<str>, UnknownCluster>,
+    pub(crate) unlisted_heartbeats: u64,
+    /// When a heartbeat last found the list full, at most once in each [`SEARCH_INTERVAL`].
+    found_full: LogTime,
+}
 
-impl Refusals {
-    pub fn add(&mut self, id: &str, count: u64, time: LogTime) {
-        if let Some(known) = self.0.get_mut(id) {
-            known.count = known.count.saturating_add(count);
-            known.first = known.first.min(time);
-            known.last = known.last.max(time);
-        } else if self.0.len() < limits::UNKNOWN_CLUSTERS_MAX && check_visible("id", id).is_ok() {
-            self.0.insert(id.to_owned(), RefusedHeartbeats { count, first: time, last: time });
-        }
-    }
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnknownCluster {
+    pub heartbeats: u64,
+    /// Not known below feature level 13.
+    pub first_heartbeat: LogTime,
+    pub last_heartbeat: LogTime,
+    /// Unspecified if only pachd has sent heartbeats, and below feature level 11.
+    pub agent: AgentKind,
+}
 
-    pub fn forget_silent(&mut self, now: LogTime) {
-        self.0.retain(|_, heartbeats| heartbeats.last + SILENCE_MAX >= now);
-    }
-
-    /// Both may have counted the same heartbeats.
-    fn merge(&mut self, other: &Refusals) {
-        for (id, heartbeats) in &other.0 {
-            let counted = self.0.get(id).map_or(0, |known| known.count);
-            self.add(id, heartbeats.count.saturating_sub(counted), heartbeats.first);
-            self.add(id, 0, heartbeats.last);
-        }
+impl UnknownCluster {
+    pub(crate) fn is_gone(&self, now: LogTime) -> bool {
+        self.last_heartbeat + SILENCE_MAX < now
     }
 }
 
-fn refused_cluster(record: &AuditRecord) -> Option<&str> {
-    if record.refusal != "ID_OR_SECRET_INVALID" || record.rpc != "/license_v2.API/Heartbeat" {
-        return None;
-    }
-    record.resource.strip_prefix("cluster:")
-}
-
-impl State {
-    /// The IDs that have recently sent heartbeats with an unknown ID or a wrong secret.
-    pub fn refused_clusters(
-        &self,
-        seen: &Refusals,
-        now: LogTime,
-    ) -> BTreeMap<String, RefusedHeartbeats> {
-        let records = self.audit.newest_before(u64::MAX).take(RECORDS_READ_MAX);
-        let mut all = Refusals::default();
-        for record in records.take_while(|record| record.time() + PERIOD >= now) {
-            // A sum has the ID of only its last call, and a later time than that.
-            if let Some(id) = refused_cluster(&record).filter(|_| record.count <= 1) {
-                all.add(id, 1, record.time());
-            }
-        }
-        all.merge(seen);
-        all.forget_silent(now);
-
-        let mut refused = all.0;
-        for deleted in self.fleet.deleted().iter() {
-            if refused.get(&*deleted.id).is_some_and(|it| it.last <= deleted.deleted_at) {
-                refused.remove(&*deleted.id);
-            }
-        }
-        refused.retain(|id, heartbeats| {
-            let last_success = self.fleet.get(id).map(|it| self.fleet.last_heartbeat(it));
-            let works = last_success.is_some_and(|time| {
-                time != LogTime::NEVER && time + LAST_SUCCESS_AGE_MIN > heartbeats.last
-            });
-            !works
-        });
-        refused
+impl UnknownClusters {
+    /// Ordered by ID.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &UnknownCluster)> {
+        self.by_id.iter().map(|(id, cluster)| (id.as_ref(), cluster))
     }
 
-    /// How many unregistered senders seem to be real clusters: they keep sending, or this group has no
-    /// clusters at all, as after the loss of its data.
-    pub fn count_real_unknown_clusters(&self, seen: &Refusals, now: LogTime) -> usize {
-        let is_empty = self.fleet.iter().all(|(id, cluster)| cluster.is_own_registration(id));
-        let refused = self.refused_clusters(seen, now);
-        let real = refused.iter().filter(|(id, heartbeats)| {
-            let keeps_sending = heartbeats.first + REPETITION_TIME_MIN <= heartbeats.last;
-            self.fleet.get(id).is_none() && (is_empty || keeps_sending)
+    pub fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The number of heartbeats of clusters beyond the limit of the list.
+    pub fn unlisted_heartbeats(&self) -> u64 {
+        self.unlisted_heartbeats
+    }
+
+    /// Whether a sender that has not gone yet may be missing from the list.
+    pub fn is_cut(&self, now: LogTime) -> bool {
+        self.unlisted_heartbeats > 0 && now <= self.found_full + SEARCH_INTERVAL + SILENCE_MAX
+    }
+
+    /// Returns whether the ID is new in the list.
+    pub(crate) fn record(&mut self, entry: AppliedEntry, id: &str, agent: AgentKind) -> bool {
+        let now = entry.time;
+        let forgets = entry.has(Feature::ListedUnknownClusters);
+        if let Some(cluster) = self.by_id.get_mut(id) {
+            if forgets && cluster.is_gone(now) {
+                cluster.first_heartbeat = now;
+            }
+            cluster.heartbeats = cluster.heartbeats.saturating_add(1);
+            cluster.last_heartbeat = now;
+            if agent != AgentKind::Unspecified {
+                cluster.agent = agent;
+            }
+            return false;
+        }
+
+        if forgets && self.is_full() && self.found_full + SEARCH_INTERVAL <= now {
+            self.forget_gone(now);
+        }
+        if self.is_full() || limits::check_text("id", id, limits::TEXT_BYTES_MAX).is_err() {
+            self.unlisted_heartbeats = self.unlisted_heartbeats.saturating_add(1);
+            return false;
+        }
+        let first_heartbeat = if forgets { now } else { LogTime::NEVER };
+        let cluster = UnknownCluster { heartbeats: 1, first_heartbeat, last_heartbeat: now, agent };
+        self.by_id.insert(Arc::from(id), cluster);
+        true
+    }
+
+    fn is_full(&self) -> bool {
+        self.by_id.len() >= limits::UNKNOWN_CLUSTERS_MAX
+    }
+
+    fn forget_gone(&mut self, now: LogTime) {
+        if !self.is_cut(now) {
+            self.unlisted_heartbeats = 0;
+        }
+        let all = std::mem::take(&mut self.by_id);
+        self.by_id = all.into_iter().filter(|(_, cluster)| !cluster.is_gone(now)).collect();
+        self.found_full = now;
+    }
+
+    /// Removes a cluster whose heartbeat succeeds: it is registered again.
+    pub(crate) fn resolve(&mut self, id: &str) {
+        if self.by_id.contains_key(id) {
+            self.by_id.remove(id);
+        }
+    }
+
+    pub(crate) fn records(&self, entry: AppliedEntry) -> impl Iterator<Item = Kind> + Send + '_ {
+        let has_counts = entry.has(Feature::ListedUnknownClusters)
+            && (self.unlisted_heartbeats > 0 || self.found_full != LogTime::NEVER);
+        let counts = has_counts.then(|| StrayRecords {
+            strays: Vec::new(),
+            untold: self.unlisted_heartbeats,
+            last_untold_us: self.found_full.as_micros(),
         });
-        real.count()
+        let strays = self.iter().map(|(id, cluster)| StrayRecord {
+            id: id.to_owned(),
+            beats: cluster.heartbeats,
+            first_us: cluster.first_heartbeat.as_micros(),
+            last_us: cluster.last_heartbeat.as_micros(),
+            agent: cluster.agent.into(),
+        });
+        let strays =
+            RecordChunks::of(strays).map(|strays| StrayRecords { strays, ..Default::default() });
+        counts.into_iter().chain(strays).map(Kind::Strays)
+    }
+
+    pub(crate) fn load(&mut self, records: StrayRecords) -> Result<(), StateLoadError> {
+        if records.strays.is_empty() {
+            self.unlisted_heartbeats = records.untold;
+            self.found_full = records.last_untold();
+        }
+        for record in records.strays {
+            let last = self.by_id.get_max().map(|(id, _)| id.as_ref());
+            if last.is_some_and(|last| last >= record.id.as_str()) {
+                return Err(StateLoadError::OrderWrong("strays"));
+            }
+            let cluster = UnknownCluster {
+                heartbeats: record.beats,
+                first_heartbeat: record.first(),
+                last_heartbeat: record.last(),
+                agent: record.agent(),
+            };
+            self.by_id.insert(Arc::from(record.id.as_str()), cluster);
+        }
+        Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use muster_cluster::client_sessions::{Envelope, ReplicatedState, next_log_time};
+use muster_cluster::client_sessions::{Envelope, ReplicatedState};
 use muster_cluster::copies::{Caller, KnownReplicas, Newcomers, Phase, ProcessId, StartCheck};
 use muster_cluster::core::{
     APPEND_WINDOW_BYTES, Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal,
@@ -12,7 +12,7 @@ use muster_cluster::core::{
 use muster_cluster::log::{LoadedLog, LogBatch, LogEntry};
 use muster_cluster::members::{MembershipCommand, MembershipRequest, Placement};
 use muster_cluster::state_machine::StateMachine;
-use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
+use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId};
 use muster_log::command::Kind;
 use muster_log::{Command, Internal, Reply, caller, reply};
 use muster_replica::Machine;
@@ -35,10 +35,6 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn has_entry_at(&self, time: Timestamp) -> bool {
-        self.log.entries.iter().any(|entry| next_log_time(Timestamp(0), &entry.context) == time)
-    }
-
     fn write(&mut self, batch: LogBatch) {
         let log = &mut self.log;
         if let Some(first) = batch.entries.first() {

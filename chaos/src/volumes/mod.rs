@@ -14,7 +14,7 @@
 //! - `OriginalServes`: No original is taken for a copy or an old disk. A majority serves after the disks
 //!   were set back.
 //! - `AgentKeepsPolicies`: An agent never gets older policies than it has. Mutants: `RollbackUnnoticed`.
-//! - `RollbackReported`: The group is in quarantine exactly if the agent has seen a state that it has lost.
+//! - `RollbackReported`: The group notices that an agent has newer policies, and starts no quarantine for that.
 
 mod agent;
 mod host;
@@ -67,7 +67,7 @@ enum Invariant {
     OriginalServes,
     /// An agent never gets older policies than it has.
     AgentKeepsPolicies,
-    /// The group is in quarantine exactly if the agent has seen a state that it has lost.
+    /// The group notices that an agent has newer policies, and starts no quarantine for that.
     RollbackReported,
 }
 

@@ -43,8 +43,7 @@ struct Scenario {
 pub(super) fn run(seed: u64, is_traced: bool) -> Outcome {
     let mut rng = SeededRng::stream(seed, "volumes");
     let voters = rng.pick(&[1, 3, 3, 3, 5]).unwrap_or(3);
-    let mut agent = Agent::default();
-    agent.sends_state_time = rng.coin();
+    let agent = Agent::default();
     let world = World::new(rng, voters, is_traced);
     let mut scenario = Scenario {
         world,
@@ -315,7 +314,6 @@ impl Scenario {
 
         // The terms after the backup come again.
         self.world.leaders.clear();
-        let seen_us = self.agent.newest_time();
         self.states_after_a_write();
         self.pass(3 * SECONDS);
 
@@ -324,10 +322,12 @@ impl Scenario {
             self.world.violate(Invariant::OriginalServes, "no majority of the old disks serves");
         }
         for state in states {
-            let was_lost = !self.world.has_entry_at(seen_us);
-            if state.quarantine().is_active() != was_lost {
-                let text = format!("the agent has seen a lost state: {was_lost}, unlike the group");
-                self.world.violate(Invariant::RollbackReported, &text);
+            if state.quarantine().is_active() {
+                self.world
+                    .violate(Invariant::RollbackReported, "an agent has started a quarantine");
+            }
+            if self.agent.has_newer_policies_than(&state) && !self.agent.is_told_so_by(&state) {
+                self.world.violate(Invariant::RollbackReported, "newer policies go unnoticed");
             }
         }
     }

@@ -106,12 +106,6 @@ impl World {
         }
     }
 
-    /// Whether the log of the first running original has an entry with this time.
-    pub(super) fn has_entry_at(&self, time_us: u64) -> bool {
-        let running = self.hosts.iter().find(|host| host.process.is_some());
-        running.is_some_and(|host| host.disk.has_entry_at(Timestamp(time_us)))
-    }
-
     pub(super) fn has_stopped_for_good(&self, at: Address) -> bool {
         self.hosts.get(at).is_some_and(|host| host.process.is_none() && host.starts_at.is_none())
     }

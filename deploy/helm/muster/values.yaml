@@ -245,8 +245,8 @@ auth:
   # The host at which browsers reach the issuer. Default: identity.host, or localhost.
   userAccessibleIssuerHost: ""
   trustedPeers: []
-  # Declare the OIDC client muster-cli, which `muster login --device` needs.
-  commandLineClient: true
+  # Declare the OIDC client muster-cli, which `muster login --device` needs. Default: true; with Pachyderm's values, false.
+  commandLineClient: null
   # Principal: list of roles. If it is set, it owns the roles: others are deleted, and commands cannot change them.
   roleBindings: {}
 

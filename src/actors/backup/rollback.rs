@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use muster_backup::{BackupError, BackupName, BackupStore};
-use muster_log::Internal;
+use muster_log::{CarriedOver, Internal};
 use muster_replica::CallError;
 use muster_state::LogTime;
+use muster_state::carry_over::EndedAccess;
+use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::Backups;
@@ -15,10 +17,12 @@ use crate::{ENTRY_TIMEOUT, own_call};
 /// Limits how long a new leader delays its backup. Further ones are compared before the next backup.
 const DOWNLOADS_MAX: usize = 8;
 
-/// A backup with the log time of its state.
 pub(super) struct DatedBackup {
     name: BackupName,
+    /// The log time of its state.
     time: LogTime,
+    /// What this group would have to repeat if it has lost that time.
+    ended_access: EndedAccess,
 }
 
 impl Backups {
@@ -38,7 +42,10 @@ impl Backups {
         let mut loaded = Vec::new();
         for name in newest_first.take(DOWNLOADS_MAX) {
             match store.load(name).await {
-                Ok(backup) => loaded.push(DatedBackup { name, time: backup.state.time() }),
+                Ok(backup) => {
+                    let ended_access = self.server.reader.local().access_ended_in(&backup.state);
+                    loaded.push(DatedBackup { name, time: backup.state.time(), ended_access });
+                }
                 Err(error) => {
                     tracing::warn!(%name, %error, "cannot check whether a backup is newer than the log");
                     // Only a failed download is worth another attempt.
@@ -56,16 +63,35 @@ impl Backups {
         backups: Vec<DatedBackup>,
         compared: &mut BTreeSet<BackupName>,
     ) -> Result<(), CallError> {
-        for DatedBackup { name, time } in backups {
+        for DatedBackup { name, time, ended_access } in backups {
             let deadline = Instant::now() + ENTRY_TIMEOUT;
             let state = self.server.reader.read_linearizable(deadline).await?;
-            if let Some(rollback) = state.agents().rollback_seen_in_backup(&name.to_string(), time)
-            {
+            let backup = name.to_string();
+            if let Some(mut rollback) = state.agents().rollback_seen_in_backup(&backup, time) {
                 tracing::warn!(%name, "a backup is newer than the group's log: the volumes may have been restored \
                      from an older snapshot");
+                // This comes first, because a recorded rollback is not noticed again.
+                self.end_access(&ended_access).await?;
+                if state.has(Feature::OwnRows) {
+                    let found = CarriedOver { backup, ..CarriedOver::default() };
+                    rollback.carried_over = Some(ended_access.listed_in(found));
+                }
                 self.server.management.send(own_call(Internal::LicenseServer), rollback).await?;
             }
             compared.insert(name);
+        }
+        Ok(())
+    }
+
+    async fn end_access(&self, ended: &EndedAccess) -> Result<(), CallError> {
+        for command in ended.commands() {
+            match self.server.proposer().propose(own_call(Internal::AuthServer), command).await {
+                Ok(_) => (),
+                Err(error @ CallError::Rejected(_)) => {
+                    tracing::warn!(%error, "cannot repeat a lock or a revocation from a backup");
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }

@@ -21,8 +21,6 @@ use muster_notifications::NotificationSender;
 use muster_replica::health::{Delays, SharedSettings, Votes};
 use muster_replica::{Reader, Replica};
 use muster_state::LogTime;
-use muster_state::unknown_clusters::Refusals;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -69,8 +67,6 @@ pub struct ServerContext {
     pub connector_states: ConnectorStates,
     pub reported: ReportedCache,
     pub local_sessions: LocalSessions,
-    /// The heartbeats that this replica has refused because of their ID or secret.
-    pub refusals: Mutex<Refusals>,
     /// `None` if the login pages are not served.
     pub login_port: Option<u16>,
     pub relying_party: RelyingParty,

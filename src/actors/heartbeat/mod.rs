@@ -170,11 +170,7 @@ pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> 
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
             call.origin.set_response_index(index);
-            result.map_err(|error| {
-                let error = error_for_sender(error, &id, &secret, &server.reader.local());
-                crate::unknown_clusters::note(server, &error);
-                error
-            })
+            result.map_err(|error| error_for_sender(error, &id, &secret, &server.reader.local()))
         }
         // Timed out, or the actor panicked, possibly after it had proposed the heartbeat.
         Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),

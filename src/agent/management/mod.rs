@@ -31,9 +31,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 pub use interfaces::{Cluster, RecordStore, Server};
+use muster_base::runtime::clock;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
 use muster_base::secrets::entropy;
+use muster_system::Timestamp;
 use muster_types::v1::{
     AccessReading, AccessRequest, AnnouncedCa, ClusterObservation, IssuerChange, SyncReport,
     SyncRequest, SyncResponse,
@@ -118,8 +120,6 @@ struct Shared {
     issuer_change: Option<IssuerChange>,
     /// Why the last call to Muster has failed.
     sync_problem: Option<String>,
-    /// `state_time` of the last response. It changes with each, so it is not worth a write to disk.
-    server_state_time: u64,
     /// Present until the server knows that the agent has followed it.
     announced_ca: Option<AnnouncedCa>,
     /// Why the agent cannot follow it.
@@ -231,7 +231,7 @@ impl Manager {
             clock,
         );
         Ok(Manager {
-            instance: entropy::uuid(),
+            instance: instance_name(manager.clock.now()),
             settings_problem: options.settings_problem.clone(),
             user_address: options.probes.url.as_ref().map(ToString::to_string),
             enrolls_itself: options.enrolls_itself,
@@ -266,7 +266,7 @@ impl Manager {
                 report: Some(report.clone()),
                 wait: if is_acknowledged { SYNC_WAIT.try_into().ok() } else { None },
                 group: shared.record.group.clone(),
-                state_time: shared.server_state_time,
+                installation: shared.record.installation.clone(),
                 access_request: Some(shared.access_request.unwrap_or_default().revision),
                 wants_policies: !shared.has_synced,
             };
@@ -297,7 +297,6 @@ impl Manager {
             shared.issuer_change.clone_from(&response.issuer_change);
             shared.announced_ca.clone_from(&response.announced_ca);
             shared.access_request = response.access;
-            shared.server_state_time = response.state_time;
             shared.wants_heartbeat = response.wants_heartbeat;
             if !response.wants_heartbeat {
                 shared.has_sent_heartbeat = false;
@@ -384,6 +383,15 @@ impl Manager {
         });
         result.is_ok()
     }
+}
+
+/// Lets an operator tell two agents apart, even if one is the copy of the other's host.
+fn instance_name(start: Timestamp) -> String {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let start = prost_types::Timestamp { nanos: 0, ..clock::to_message(start) };
+    let name = format!("{} on {host} since {start}", hex::encode(entropy::bytes::<4>()));
+    info!(name, "this agent's name in reports");
+    name
 }
 
 #[async_trait]

@@ -105,6 +105,9 @@ pub struct ManagementRecord {
     /// The ID of the server's group, which also changes when its volumes go back in time.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) group: String,
+    /// Identifies the installation of Muster, which a restore keeps.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) installation: String,
     /// The server's group is new to the agent, and has not sent all of its locks yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_locks: bool,
@@ -112,7 +115,7 @@ pub struct ManagementRecord {
 
 impl ManagementRecord {
     /// Resets the record if it belongs to another enrollment, because the revisions may come from
-    /// another server. Two things are kept:
+    /// another server. Two things are kept, until the server turns out to be another installation:
     ///
     /// - Policies and locks stay in force until the server replaces them.
     /// - The revision of the policies is a digest, so it is valid at any server. Its time tells a
@@ -124,11 +127,27 @@ impl ManagementRecord {
 
         let Revisions { policies, policies_time, .. } = self.received;
         let received = Revisions { policies, policies_time, ..Revisions::default() };
-        let ManagementRecord { policies, locks, .. } = self;
-        ManagementRecord { enrollment, received, policies, locks, ..ManagementRecord::default() }
+        let ManagementRecord { policies, locks, installation, .. } = self;
+        let kept =
+            ManagementRecord { received, policies, locks, installation, ..Default::default() };
+        ManagementRecord { enrollment, ..kept }
+    }
+
+    /// Forgets the locks, groups and revisions of another installation. The policies stay, so that their
+    /// roles are removed when the new ones replace them.
+    fn follow_installation(&mut self, installation: &str) {
+        if installation.is_empty() {
+            return;
+        }
+        if !self.installation.is_empty() && self.installation != installation {
+            let ManagementRecord { enrollment, policies, .. } = std::mem::take(self);
+            *self = ManagementRecord { enrollment, policies, ..ManagementRecord::default() };
+        }
+        installation.clone_into(&mut self.installation);
     }
 
     pub(super) fn receive(&mut self, response: SyncResponse, now: Timestamp) {
+        self.follow_installation(&response.installation);
         self.receive_revisions(&response, now);
 
         self.policies.adopt(response.bound_roles, response.left_roles, now);

@@ -197,7 +197,7 @@ impl SyncLog {
     fn newer_state(&mut self, has_newer_state: bool) {
         if has_newer_state && !self.had_newer_state {
             warn!(
-                "Muster was restored from a backup, keeping the newer policies: an operator must \
+                "Muster has lost changes, keeping the newer policies: an operator must \
                  follow `muster restore status`"
             );
         }

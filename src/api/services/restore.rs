@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use muster_actors::context::ServerContext;
-use muster_log::{AgentKind, ConfirmRestore, RestoreCause};
+use muster_log::{AgentKind, CarriedOver, ConfirmRestore, RestoreCause};
 use muster_proto::v1::{
-    ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
+    ConfirmRestoreRequest, ConfirmRestoreResponse, NewerBackup, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, StraySender, restore_server,
 };
 use muster_state::auth::principal::ROBOT_PREFIX;
+use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
 use muster_state::management::restores::AgentPolicies;
-use muster_state::quarantine::UnknownCluster;
-use muster_state::unknown_clusters::Refusals;
+use muster_state::unknown_clusters::UnknownCluster;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
@@ -33,8 +33,7 @@ impl restore_server::Restore for RestoreService {
     ) -> Result<Response<RestoreStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        let seen = self.server.refusals.lock().clone();
-        let mut status = restore_status(&state, &seen, self.server.now());
+        let mut status = restore_status(&state, self.server.now());
         if status.quarantined {
             status.absent_replicas = absent_replicas(self.server);
         }
@@ -58,7 +57,7 @@ fn absent_replicas(server: &ServerContext) -> Vec<String> {
     configured.filter(|name| members.iter().all(|member| member.name != *name)).collect()
 }
 
-fn restore_status(state: &State, seen: &Refusals, now: LogTime) -> RestoreStatus {
+fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
     let quarantine = state.quarantine();
     let origin = match quarantine.cause() {
         None | Some(RestoreCause::Unspecified) => RestoreOrigin::Unspecified,
@@ -66,23 +65,26 @@ fn restore_status(state: &State, seen: &Refusals, now: LogTime) -> RestoreStatus
         Some(RestoreCause::Survivor) => RestoreOrigin::Survivor,
         Some(RestoreCause::Rollback) => RestoreOrigin::Rollback,
     };
-    let strays = if quarantine.is_active() {
-        quarantine.unknown_clusters().map(|(id, cluster)| stray(state, id, cluster)).collect()
-    } else {
-        refused_clusters(state, seen, now)
-    };
+    let unknown = state.unknown_clusters();
+    let is_cut = quarantine.is_active() || unknown.is_cut(now);
+    let (newer_locks, lost_locks): (BTreeSet<_>, BTreeSet<_>) =
+        state.management().orphaned_locks().unzip();
 
     let mut status = RestoreStatus {
         quarantined: quarantine.is_active(),
         origin: origin.into(),
         // A restore advances log time beyond the clock.
         since: quarantine.since().and_then(|since| since.min(now).to_proto()),
-        strays,
-        untold_beats: quarantine.unlisted_heartbeats(),
+        strays: state.refused_clusters(now).map(|(id, sender)| stray(state, id, sender)).collect(),
+        untold_beats: if is_cut { unknown.unlisted_heartbeats() } else { 0 },
+        // Delete this in 0.14.0.
+        lacks_strays: !quarantine.is_active() && !state.has(Feature::ListedUnknownClusters),
+        newer_backup: quarantine.carried_over().cloned().map(newer_backup),
+        newer_locks: newer_locks.into_iter().map(str::to_owned).collect(),
         witness: quarantine.witness().to_owned(),
         time: now.to_proto(),
         backup_time: state.restored_time().and_then(LogTime::to_proto),
-        lost_locks: state.management().orphaned_locks().into_iter().map(str::to_owned).collect(),
+        lost_locks: lost_locks.into_iter().map(str::to_owned).collect(),
         ..RestoreStatus::default()
     };
     add_registered_clusters(state, &mut status);
@@ -92,17 +94,23 @@ fn restore_status(state: &State, seen: &Refusals, now: LogTime) -> RestoreStatus
     status
 }
 
-/// Outside a quarantine, it is not known who has sent a heartbeat.
-fn refused_clusters(state: &State, seen: &Refusals, now: LogTime) -> Vec<StrayCluster> {
-    let refused = state.refused_clusters(seen, now).into_iter().map(|(id, heartbeats)| {
-        let cluster = UnknownCluster {
-            heartbeats: heartbeats.count,
-            last_heartbeat: heartbeats.last,
-            agent: AgentKind::Unspecified,
-        };
-        StrayCluster { sender: StraySender::Unspecified.into(), ..stray(state, &id, &cluster) }
-    });
-    refused.collect()
+fn newer_backup(carried: CarriedOver) -> NewerBackup {
+    let CarriedOver {
+        backup,
+        locked_users,
+        robots,
+        enrollment_tokens,
+        has_new_root_token,
+        problem,
+    } = carried;
+    NewerBackup {
+        name: backup,
+        locked_users,
+        robots,
+        enrollment_tokens,
+        has_new_root_token,
+        problem,
+    }
 }
 
 fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {

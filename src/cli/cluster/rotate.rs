@@ -1,10 +1,12 @@
 //! `muster cluster rotate-secrets`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::{ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse};
 use muster_system::saturating_cast;
+use muster_text::escape::escape_line;
 use muster_text::go_duration;
 use muster_views::cluster::Cluster;
 use serde::Serialize;
@@ -60,11 +62,15 @@ impl RotateSecrets {
         let planned = send(&server, &filter, Mode::DryRun).await?;
         let plan = sample::plan(planned.requested.as_ref());
         let skipped = sample::plan(planned.skipped.as_ref());
-        check_targets(&filter, &plan, &skipped)?;
+        let refused = BTreeMap::from_iter(planned.refused.clone());
+        check_targets(&filter, &plan, &skipped, &refused)?;
 
         let mut shown = format!("plan: rotate the secrets of {}\n", plan.text());
         if skipped.clusters > 0 {
             shown.extend(["skipped, as not managed: ", &skipped.text(), "\n"]);
+        }
+        for id in refused.keys() {
+            shown.extend(["skipped, as two agents report for it: ", &escape_line(id), "\n"]);
         }
         options.show_plan(&shown)?;
         let unlisted = |status| fleet_failure(&server, "cannot list the clusters of", &status);
@@ -106,15 +112,21 @@ impl RotateSecrets {
             Format::Table if options.dry_run || !unfinished.is_empty() => String::new(),
             Format::Table => format!("rotated the secrets of {}\n", plan.text()),
         })?;
-        require_finished(unfinished)
+        require_finished(unfinished)?;
+        require_none_refused(&refused)
     }
 }
 
 /// Fails if a cluster is unknown, or if all clusters are skipped because no agent manages them.
-fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<(), Failure> {
+fn check_targets(
+    filter: &ClusterFilter,
+    plan: &Plan,
+    skipped: &Plan,
+    refused: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
     let found = Plan {
-        clusters: plan.clusters + skipped.clusters,
-        ids: [plan.ids.clone(), skipped.ids.clone()].concat(),
+        clusters: plan.clusters + skipped.clusters + saturating_cast::<u64>(refused.len()),
+        ids: plan.ids.iter().chain(&skipped.ids).chain(refused.keys()).cloned().collect(),
         ..Plan::default()
     };
     check_found(Some(filter), &found)?;
@@ -125,6 +137,15 @@ fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<
             .hint(format!("muster cluster enrollment-token create --cluster {id}")));
     }
     Ok(())
+}
+
+fn require_none_refused(refused: &BTreeMap<String, String>) -> Result<(), Failure> {
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let causes = refused.iter().map(|(id, both)| format!("{id}: {both}"));
+    let failure = causes.fold(Failure::new("some clusters get no new secrets"), Failure::cause);
+    Err(failure.hint("stop the copies, and repeat the rotation there").exit(Exit::Degraded))
 }
 
 fn require_finished(ids: Vec<String>) -> Result<(), Failure> {

@@ -36,7 +36,7 @@ enum Repair {
 }
 
 impl Repair {
-    /// If the server does not tell who has sent the heartbeats, the operator must choose.
+    /// If a server of 0.12.0 does not tell who has sent the heartbeats, the operator must choose.
     fn candidates(stray: &StrayCluster) -> &'static [Repair] {
         if stray.registered_since {
             return &[];
@@ -117,7 +117,12 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
 
     let mut steps = vec![
         Step::new(
-            "Muster is taking over these locks from the agents. If one stays in this list, repeat it.",
+            format!(
+                "The agents of {} keep locks that Muster lacks, so these users can sign in everywhere \
+                 else. Adopt each lock for the whole fleet with its command, or drop it with `muster \
+                 user unlock` and the same name.",
+                status.newer_locks.join(", ")
+            ),
             locks.collect(),
         ),
         Step::new(
@@ -147,7 +152,15 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
     ];
     steps.retain(|step| !step.commands.is_empty());
 
-    if !status.newer_policies.is_empty() {
+    if !status.newer_policies.is_empty() && !status.quarantined {
+        let text = format!(
+            "The agents of {} keep policies that Muster has lost, and follow no change of a policy. The \
+             command names the roles that differ. To adopt those, repeat the lost changes, for example \
+             with `muster apply`. To drop whatever still differs, run it without --dry-run.",
+            status.newer_policies.join(", ")
+        );
+        steps.push(Step::new(text, vec!["muster restore confirm --dry-run".to_owned()]));
+    } else if !status.newer_policies.is_empty() {
         let text = format!(
             "Repeat all lost changes of policies with one command, because the first change \
              replaces all newer policies at {}. `muster export policies` writes a file to \
@@ -174,7 +187,7 @@ pub(super) fn steps(status: &RestoreStatus) -> Vec<Step> {
     let revocations = revocations(status);
     if !revocations.is_empty() {
         let text = "These tokens of robots and for enrollment work again after the confirmation. Revoke \
-                    only those that you had revoked after the backup.";
+                    only those that you had revoked after the newest backup.";
         steps.insert(0, Step::new(text, revocations));
     }
     if !status.absent_replicas.is_empty() {

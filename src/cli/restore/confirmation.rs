@@ -33,9 +33,16 @@ impl Plan {
         let policies =
             server.call(server.management().list_policies(ListPoliciesRequest::default())).await;
         let policies = policies.map_err(|status| request_failure(server, FAILED, &status))?;
-        let effects =
-            if policies.unconfirmed { fetch_effects(server).await? } else { Effects::default() };
-        Ok(Plan { status, policies, effects })
+        let mut plan = Plan { status, policies, effects: Effects::default() };
+        if plan.confirms_policies() {
+            plan.effects = fetch_effects(server).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Agents can also keep newer policies without a restore.
+    fn confirms_policies(&self) -> bool {
+        self.policies.unconfirmed || sample::total(self.policies.newer_state.as_ref()) > 0
     }
 
     fn tokens(&self) -> Vec<String> {
@@ -50,7 +57,7 @@ impl Plan {
 
     fn text(&self) -> String {
         let mut text = String::new();
-        if self.policies.unconfirmed {
+        if self.confirms_policies() {
             text = confirmation_plan(&self.policies) + &effects::text(&self.effects);
         }
         let tokens = self.tokens();
@@ -112,7 +119,7 @@ pub(super) async fn run(options: &ConfirmOptions, invocation: &Invocation) -> Re
             let current = Box::pin(Plan::fetch(&server));
             options.confirm(question, &shown, current, |current| plan.is_same(current)).await?;
         }
-        if plan.policies.unconfirmed {
+        if plan.confirms_policies() {
             let confirmed =
                 server.call(server.management().confirm_policies(ConfirmPoliciesRequest {})).await;
             confirmed.map_err(|status| request_failure(&server, FAILED, &status))?;
@@ -130,8 +137,9 @@ pub(super) async fn run(options: &ConfirmOptions, invocation: &Invocation) -> Re
             dry_run: options.dry_run,
             effects: effects::json(&plan.effects),
         }),
-        Format::Table if !was && !plan.policies.unconfirmed => "nothing to confirm\n".to_owned(),
+        Format::Table if !was && !plan.confirms_policies() => "nothing to confirm\n".to_owned(),
         Format::Table if options.dry_run => String::new(),
+        Format::Table if !was => "confirmed: all agents follow Muster's policies\n".to_owned(),
         Format::Table => "confirmed: this group is production\n".to_owned(),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use muster_proto::v1::{RestoreOrigin, RestoreStatus, StrayCluster};
+use muster_proto::v1::{NewerBackup, RestoreOrigin, RestoreStatus, StrayCluster};
 use muster_text::escape::escape_line;
 use serde::Serialize;
 
@@ -40,6 +40,13 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
             .column("LAST", |it| whole_seconds(it.last_beat.as_ref()))
             .column("WHY", stray_reason);
         text.push_str(&strays.text());
+    }
+    if status.untold_beats > 0 {
+        let count = status.untold_beats;
+        let _ = writeln!(text, "The list is cut: {count} heartbeats came from further clusters.");
+    }
+    if status.lacks_strays {
+        text.push_str("Unknown clusters are listed only after muster upgrade finalize.\n");
     }
 
     let steps = checklist::steps(status);
@@ -79,9 +86,31 @@ fn format_quarantine(status: &RestoreStatus) -> String {
         lines.push(("known clusters", format!("{heard} of {all} have sent a heartbeat since")));
     }
     lines.push(("unknown clusters", status.strays.len().to_string()));
-    lines.push(("other heartbeats", status.untold_beats.to_string()));
+    lines.extend(carried_over(status.newer_backup.as_ref()));
 
     properties(&lines)
+}
+
+fn carried_over(newer: Option<&NewerBackup>) -> Vec<(&'static str, String)> {
+    let none = NewerBackup::default();
+    let newer = newer.unwrap_or(&none);
+    let source = if newer.name.is_empty() {
+        "none was read, so later locks and revocations are lost".to_owned()
+    } else {
+        format!("{}, whose locks and revocations are carried over", newer.name)
+    };
+    let root_token = if newer.has_new_root_token { "that of the newer backup" } else { "" };
+
+    let mut lines = vec![
+        ("newer backup", source),
+        ("problem", newer.problem.clone()),
+        ("locked users", newer.locked_users.join(", ")),
+        ("revoked robot tokens", newer.robots.join(", ")),
+        ("revoked enrollment tokens", newer.enrollment_tokens.join(", ")),
+        ("root token", root_token.to_owned()),
+    ];
+    lines.retain(|(_, value)| !value.is_empty());
+    lines
 }
 
 fn stray_reason(stray: &StrayCluster) -> &'static str {
@@ -105,10 +134,22 @@ pub(super) struct StatusJson<'a> {
     backup_time: Option<String>,
     suspended_robots: &'a [String],
     suspended_enrollment_tokens: &'a [String],
+    newer_backup: Option<NewerBackupJson<'a>>,
     lost_locks: &'a [String],
+    newer_locks: &'a [String],
     newer_secrets: &'a [String],
     newer_policies: &'a [String],
     steps: Vec<Step>,
+}
+
+#[derive(Serialize)]
+struct NewerBackupJson<'a> {
+    name: &'a str,
+    locked_users: &'a [String],
+    robots: &'a [String],
+    enrollment_tokens: &'a [String],
+    has_new_root_token: bool,
+    problem: &'a str,
 }
 
 #[derive(Serialize)]
@@ -139,7 +180,16 @@ pub(super) fn status_json(status: &RestoreStatus) -> StatusJson<'_> {
         backup_time: time(status.backup_time.as_ref()),
         suspended_robots: &status.suspended_robots,
         suspended_enrollment_tokens: &status.suspended_enrollment_tokens,
+        newer_backup: status.newer_backup.as_ref().map(|newer| NewerBackupJson {
+            name: &newer.name,
+            locked_users: &newer.locked_users,
+            robots: &newer.robots,
+            enrollment_tokens: &newer.enrollment_tokens,
+            has_new_root_token: newer.has_new_root_token,
+            problem: &newer.problem,
+        }),
         lost_locks: &status.lost_locks,
+        newer_locks: &status.newer_locks,
         newer_secrets: &status.newer_secrets,
         newer_policies: &status.newer_policies,
         steps: checklist::steps(status),
@@ -197,6 +247,7 @@ mod tests {
             ],
             absent_replicas: vec!["c".to_owned()],
             lost_locks: vec!["bob@example.com".to_owned()],
+            newer_locks: vec!["hr".to_owned()],
             newer_secrets: vec!["hr".to_owned(), "sales".to_owned()],
             newer_policies: vec!["sales".to_owned()],
             suspended_robots: vec!["robot:ci".to_owned()],

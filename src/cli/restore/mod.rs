@@ -19,7 +19,7 @@ pub(crate) enum Restore {
     /// Print what is left to do after a restore, in order, with the command for each step.
     ///
     /// Also without a restore, it lists the clusters that send heartbeats with an unknown ID or a wrong
-    /// secret, and their repair.
+    /// secret, and those whose agents keep locks or policies that Muster lacks.
     Status(Remote),
     /// Confirm that the restored group is production.
     ///

@@ -337,7 +337,7 @@ async fn list(
 
     if !orphaned.is_empty() {
         output::write_stderr_line(&format!(
-            "warning: a restore has lost the locks of {}: lock or unlock each of these users again",
+            "warning: agents keep locks of {} that Muster lacks: muster restore status shows how to adopt or drop them",
             orphaned.join(", ")
         ));
     }

@@ -47,7 +47,9 @@ impl Check<'_> {
             match read_connectors(&path) {
                 Ok(connectors) => setup.identity.connectors = Some(connectors),
                 Err(reason) => {
-                    setup.errors.push(format!("{} {reason}", setting::SETUP_CONNECTORS_FILE));
+                    setup
+                        .errors
+                        .push(format!("{} {path} {reason}", setting::SETUP_CONNECTORS_FILE));
                 }
             }
         }

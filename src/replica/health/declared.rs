@@ -45,7 +45,7 @@ impl Declared {
         let (thing, value, removal) = match self {
             Declared::License => ("the license", "license.key", "it"),
             Declared::RootToken => {
-                ("the root token", "auth.rootToken", "ACTIVATE_AUTH (in Helm, license.key)")
+                ("the root token", "auth.rootToken, or root-token in the Secret", "ACTIVATE_AUTH")
             }
             Declared::Issuer => (
                 "the issuer and the lifetimes of tokens",

@@ -497,6 +497,14 @@ kinds! {
         remedy: "Run muster restore status, which lists them with their repair. If Muster has lost its data, restore a backup.",
         concern: License, command: "muster restore status", runbook: "MusterClusterRejected",
     }
+    /// The agents of some clusters keep locks or policies that Muster lacks. Muster's volumes may have been
+    /// reverted, or a restore has lost them. They stay in force in those clusters, and nowhere else.
+    ClustersAhead = "clusters_ahead" {
+        scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "Clusters keep locks or policies that Muster lacks",
+        remedy: "Run muster restore status, which names them with the commands that adopt or drop them.",
+        concern: License, command: "muster restore status", runbook: "Clusters know more than Muster",
+    }
     /// The last scheduled backup has failed. The incident `MusterBackupFailing` reports that.
     BackupsFailing = "backups_failing" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,

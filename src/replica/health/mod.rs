@@ -91,6 +91,7 @@ pub enum Check {
     Connectors,
     Directories,
     Drill,
+    Fleet,
     Links,
     Log,
     OwnName,
@@ -101,7 +102,6 @@ pub enum Check {
     Settings,
     State,
     StoredBackups,
-    UnknownClusters,
 }
 
 #[derive(Default)]

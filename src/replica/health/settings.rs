@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::member::{MemberHealth, SharedSettings};
 use super::votes::{self, is_variable};
-use super::{Delays, HealthProblem, ProblemKind};
+use super::{Declared, Delays, HealthProblem, ProblemKind};
 
 const BACKUP_SCHEDULE: &str = "backup-schedule";
 
@@ -32,8 +32,10 @@ impl SettingsComparison {
 
         let mut problems = Vec::new();
         if !variables.is_empty() {
+            let has_root_token = variables.contains(&Declared::RootToken.variable());
+            let exception = if has_root_token { " (except for a new root token)" } else { "" };
             let text = format!(
-                "these variables have no effect, because most voters have other values or none: {}; give all replicas the same values",
+                "these variables have no effect{exception}, because most voters have other values or none: {}; give all replicas the same values",
                 variables.join(", ")
             );
             problems.push(HealthProblem::new(ProblemKind::VariablesDiffer, text));

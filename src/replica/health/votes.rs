@@ -34,10 +34,9 @@ impl Votes {
         self.is_majority(self.values(name).filter(|it| *it == Some(own)).count())
     }
 
-    /// Whether a voter has set another value than this replica.
-    pub fn is_disputed(&self, name: &str) -> bool {
-        let own = value(&self.own, name);
-        self.values(name).any(|it| it != own && it.is_some_and(|digest| digest != 0))
+    /// Whether every voter is known to have this replica's value.
+    pub fn all_share(&self, name: &str) -> bool {
+        self.most_share(name) && self.values(name).all(|it| it == value(&self.own, name))
     }
 
     /// Whether most voters declare the thing, with whatever values. If one declares it, those that are

@@ -137,6 +137,16 @@ impl IdentityPlan {
     }
 }
 
+/// A set-up refuses a misspelled key, as the command that creates a connector does.
+pub(super) fn misspelled_key(
+    wanted: &IdpConnector,
+    context: &SetupContext<'_>,
+) -> Option<SetupError> {
+    let checked = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
+    let key = checked.new_misspelled_key(&ConnectorSet::default())?;
+    Some(SetupError::invalid_entry("connector", &wanted.id, &key))
+}
+
 /// A further unknown key in a stored connector is probably a typing error, which would drop a setting.
 pub(super) fn mistyped_key(
     wanted: &IdpConnector,

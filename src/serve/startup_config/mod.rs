@@ -28,6 +28,7 @@ use muster_state::secret::token_digest;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::identity::{SetupContext, misspelled_key};
 pub(super) use self::plan::invalid_values;
 use self::plan::{Plan, Planner, SetupError};
 use self::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
@@ -45,7 +46,7 @@ pub(super) struct StartupConfig {
     shared: watch::Sender<SharedSettings>,
     /// The digests of what this process has written, for as long as most voters share them.
     written: BTreeMap<Declared, u32>,
-    /// The root token that this process has written, or has found to be replaced.
+    /// The root token that this process has written.
     handled_root_token: Option<Secret>,
     /// Whether the variables of this process have been without an error once.
     was_accepted: bool,
@@ -155,8 +156,13 @@ impl StartupConfig {
                 return;
             }
 
+            let mistyped = setup.identity.connectors.iter().flatten().flatten();
+            let context =
+                SetupContext { options: &self.server.connectors, key: self.server.data_key() };
+            let mistyped: Vec<_> = mistyped.filter_map(|it| misspelled_key(it, &context)).collect();
             let first = self.wanted.clone().or(setup);
-            let plan = self.plan(&state, &first);
+            let mut plan = self.plan(&state, &first);
+            plan.errors.extend(mistyped);
             if plan.errors.is_empty() {
                 write::environment(self.server, &first).await;
                 // The first scheduled backup may have been written before there was anything to keep.
@@ -206,26 +212,24 @@ impl StartupConfig {
             return Some(token);
         }
 
-        let is_replaced = state.auth().tokens().is_revoked(&token_digest(token.expose()));
-        if self.settings.has_file_for("AUTH_ROOT_TOKEN") {
-            if !is_replaced {
-                return Some(token);
-            }
-            tracing::warn!(
-                "ignoring the root token in the file, which was replaced: write the current root \
-                 token, or a new one, to that file"
-            );
-            self.handled_root_token = Some(token);
-            return None;
-        }
-        if !self.wanted.activates_auth {
+        let is_in_file = self.settings.has_file_for("AUTH_ROOT_TOKEN");
+        if !is_in_file && !self.wanted.activates_auth {
             // As in Pachyderm, a variable replaces the root token only with `ACTIVATE_AUTH`.
             return (!state.auth().is_on() && !self.server.replica.has_seen_auth())
                 .then_some(token);
         }
-        // A rollback has ended when no voter has the other token any more.
-        let key = Declared::RootToken.key();
-        (!is_replaced || (votes.most_share(&key) && !votes.is_disputed(&key))).then_some(token)
+        // A rollback has ended when no voter can have the other token any more.
+        let is_replaced = state.auth().tokens().is_revoked(&token_digest(token.expose()));
+        if !is_replaced || votes.all_share(&Declared::RootToken.key()) {
+            return Some(token);
+        }
+        if is_in_file {
+            tracing::warn!(
+                "ignoring the root token in the file, which was replaced: write the current root \
+                 token, or a new one, to that file"
+            );
+        }
+        None
     }
 
     /// Whether the license has arrived with which the root token activates auth.

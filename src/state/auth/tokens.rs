@@ -279,6 +279,15 @@ impl AuthTokens {
         }
     }
 
+    /// Adds the revocation list of another state, except for the tokens that this one still has.
+    pub(crate) fn add_revocations_of(&mut self, other: &AuthTokens, revoked_index: u64) {
+        for (digest, token) in other.revocation_list.iter() {
+            if self.get_stored(digest).is_none() && !self.revocation_list.contains(digest) {
+                self.revocation_list.insert(*digest, RevokedToken { revoked_index, ..*token });
+            }
+        }
+    }
+
     /// As [`AuthTokens::remove`], and adds the token to the revocation list.
     fn remove_revoked(&mut self, digest: &Digest, revoked_index: u64) -> bool {
         if let Some(token) = self.get_stored(digest) {

@@ -7,6 +7,6 @@ use crate::level::Feature;
 
 pub(crate) fn note_sender_at_level_2(state: &mut State, heartbeat: &Beat) {
     if state.has(Feature::ResolvedUnknownClusters) {
-        state.quarantine.resolve(&heartbeat.id);
+        state.unknown_clusters.resolve(&heartbeat.id);
     }
 }

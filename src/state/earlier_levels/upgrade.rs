@@ -52,6 +52,12 @@ impl State {
         if gains(Feature::GraceAfterSilences) {
             self.monitor().continue_grace_of_level_10();
         }
+        if gains(Feature::OwnRows) {
+            self.management.locks_of_deleted_clusters.clear();
+        }
+        if gains(Feature::ClusterLogins) {
+            self.people_handler().assume_cluster_logins();
+        }
     }
 
     /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still

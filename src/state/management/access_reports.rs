@@ -5,6 +5,7 @@
 //! smallest.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
@@ -21,6 +22,7 @@ use super::access_index::AccessIndex;
 use super::access_views::{MemberView, Members, Outline};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
@@ -41,6 +43,9 @@ pub struct AccessReport {
     index: Arc<OnceLock<AccessIndex>>,
     /// Derived and shared like the index.
     completeness: Arc<OnceLock<AccessFacts>>,
+    /// The sorted hashes of the members' names, derived and shared like the index. It is much smaller,
+    /// because each change of a user's groups needs it for all clusters.
+    member_hashes: Arc<OnceLock<Vec<u64>>>,
 }
 
 impl AccessReport {
@@ -74,6 +79,21 @@ impl AccessReport {
     pub fn members(&self, is_wanted: impl Fn(&MemberView) -> bool) -> Vec<ClusterMember> {
         let parts = self.parts.iter().filter_map(|part| Members::decode(part.facts.clone()).ok());
         parts.flat_map(|part| part.members).filter(is_wanted).map(|it| it.to_member()).collect()
+    }
+
+    /// Whether the cluster knows this user, in any spelling.
+    pub(super) fn has_member(&self, user: &str) -> bool {
+        let hash = |name: &str| {
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(UserName::folded(name))
+        };
+        let hashes = self.member_hashes.get_or_init(|| {
+            let parts = self.parts.iter().filter_map(|it| Members::decode(it.facts.clone()).ok());
+            let members = parts.flat_map(|part| part.members);
+            let mut hashes: Vec<u64> = members.map(|member| hash(member.name())).collect();
+            hashes.sort_unstable();
+            hashes
+        });
+        hashes.binary_search(&hash(user)).is_ok()
     }
 
     /// The report as if the cluster had only these principals. The cost depends only on their
@@ -131,6 +151,7 @@ impl AccessReports {
         report.parts.push(Arc::new(part));
         report.index = Arc::default();
         report.completeness = Arc::default();
+        report.member_hashes = Arc::default();
 
         if is_last {
             self.incoming.remove(&cluster);
@@ -190,8 +211,7 @@ impl ReplicatedCommand for SubmitAccess {
         let mut part = self.part.clone().unwrap_or_default();
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
         state.agents().authenticate_agent(&part.cluster, &agent_secret)?;
-        let row = state.management.clusters.get(&part.cluster);
-        if row.is_some_and(|row| state.agents().has_second_agent(row, state.time)) {
+        if state.agents().second_agent(&part.cluster, state.time).is_some() {
             return Err(invalid("report", "two agents report with the same credentials"));
         }
 

@@ -4,7 +4,9 @@
 //! An *observation* is the part of a report that says what the agent has read from pachd. A
 //! *reporter* is one run of an agent, from its start to its end.
 
-use muster_log::{ClusterObservation, ManagedCluster};
+use std::fmt;
+
+use muster_log::ClusterObservation;
 use muster_types::v1::IssuerChange;
 
 use super::rotation::agent_name;
@@ -82,11 +84,10 @@ impl AgentHandler<'_> {
     /// a copy, and is not adopted.
     fn adopt_deployment(&mut self, id: &str, observed_id: &str) {
         let Some(cluster) = self.fleet.get(id) else { return };
-        let Some(row) = self.management.clusters.get(id) else { return };
         let registered_id = stored_form(cluster.deployment_id());
         if observed_id.is_empty()
             || observed_id == registered_id
-            || self.agents().has_second_agent(row, self.entry.time)
+            || self.agents().second_agent(id, self.entry.time).is_some()
         {
             return;
         }
@@ -111,10 +112,24 @@ impl AgentHandler<'_> {
     }
 }
 
-impl Agents<'_> {
-    pub(crate) fn has_second_agent(self, row: &ManagedCluster, now: LogTime) -> bool {
+/// The names of two agents that report with the same credentials, as the copy of a cluster does. This
+/// server cannot tell which one is the original.
+#[derive(Clone, Copy, Debug)]
+pub struct TwoAgents<'a>(&'a [String]);
+
+impl fmt::Display for TwoAgents<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "two agents report with the same credentials: {}", self.0.join(", and "))
+    }
+}
+
+impl<'a> Agents<'a> {
+    /// Nothing that such an agent writes may replace what the other one needs.
+    pub fn second_agent(self, id: &str, now: LogTime) -> Option<TwoAgents<'a>> {
+        let row = self.management.clusters.get(id)?;
         let age_max = self.report_period().times(SECOND_AGENT_PERIODS);
-        row.second_agent_seen().is_some_and(|seen| now - seen <= age_max)
+        let (_, last_two) = row.reporters.split_at(row.reporters.len().saturating_sub(2));
+        (now - row.second_agent_seen()? <= age_max).then_some(TwoAgents(last_two))
     }
 
     /// Whether the cluster logs users in at the issuer that this server has now.

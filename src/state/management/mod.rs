@@ -64,9 +64,8 @@ pub struct Management {
     discarded: imbl::Vector<LostTime>,
     /// The spans of log time without a command before the last elections, see [`rollbacks`].
     gaps: imbl::Vector<LostTime>,
-    /// The users whose locks only the agents of deleted clusters still had after a restore, see
-    /// [`restores`]. Maps the case-folded name to the name as it was reported.
-    pub(crate) orphaned_locks: imbl::OrdMap<String, String>,
+    /// Up to feature level 12: the users of orphaned locks, by their case-folded names.
+    pub(crate) locks_of_deleted_clusters: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,
     pub(crate) policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,

@@ -8,13 +8,15 @@
 use std::time::Duration;
 
 use muster_log::{
-    ConditionKind, LockConfirmation, Protection, RecordSyncs, Rejection, SyncRecord, SyncReport,
+    ConditionKind, LockConfirmation, ManagedCluster, Protection, RecordSyncs, Rejection,
+    SyncRecord, SyncReport,
 };
 use muster_system::saturating_cast;
 use muster_types::v1::SyncRequest;
 use prost::Message as _;
 
-use super::conditions::{ConditionOutcome, applied_locks};
+use super::conditions::{Condition, ConditionOutcome, applied_locks};
+use super::restores::AgentPolicies;
 use super::rotation::agent_name;
 use super::{AgentHandler, Agents, failures, require_management};
 use crate::access::AccessRule;
@@ -68,7 +70,11 @@ impl<'a> Agents<'a> {
         now: LogTime,
     ) -> Option<SyncRecord> {
         let id = request.id.as_str();
-        let sent_report = request.report.clone().unwrap_or_default();
+        let mut sent_report = request.report.clone().unwrap_or_default();
+        if self.second_agent(id, now).is_some() {
+            // The previous secrets must not end, because the other agent may still use them.
+            sent_report.rotation = 0;
+        }
         let report = self.report_record(request, &sent_report, secret);
 
         let is_new = self.management.clusters.report(id) != Some(&report);
@@ -121,7 +127,11 @@ impl AgentHandler<'_> {
             revision: report.locks,
             confirmed_us: now.as_micros(),
         });
-        if self.management.discarded.is_empty() {
+        let dropped = self.management.clusters.get(id).and_then(ManagedCluster::dropped_policies);
+        if report.kept_policies() == dropped || !self.entry.has(Feature::OwnRows) {
+            report.set_kept_policies(None);
+        }
+        if self.management.discarded.is_empty() && report.kept_policies().is_none() {
             report.has_newer_state = false;
         }
 
@@ -169,6 +179,18 @@ impl AgentHandler<'_> {
             let is_pending = matches!(condition.outcome, ConditionOutcome::Pending(_));
             !is_pending || !progress.contains(&condition.kind)
         });
+
+        // All clusters that know more than this state are one incident of the group.
+        if self.entry.has(Feature::OwnRows) {
+            let keeps_policies =
+                matches!(self.agents().agent_policies(id), AgentPolicies::Newer(_));
+            conditions.retain(|Condition { kind, outcome }| {
+                let is_held_back = keeps_policies
+                    && *kind == ConditionKind::Policies
+                    && matches!(outcome, ConditionOutcome::Pending(_));
+                *kind != ConditionKind::Restore && !is_held_back
+            });
+        }
 
         let before = self.agents().protection(id).unwrap_or(&fresh);
         let mut failures = failures::failures(before, conditions, now);

@@ -6,9 +6,8 @@
 //! "lost", as in `LostTime` and `lost_locks`.
 //!
 //! An agent with changes from a discarded time has *newer* state. An operator *confirms* the
-//! policies to make all agents follow this server again.
-
-use std::collections::BTreeSet;
+//! policies to make all agents follow this server again. What an agent keeps is in force only in its own
+//! cluster: Muster never adopts it by itself.
 
 use muster_hooks::mutant;
 use muster_log::{BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport};
@@ -39,19 +38,13 @@ impl Management {
         self.discarded.last()
     }
 
-    /// The users with an orphaned lock. A user leaves this set by being locked or unlocked here.
-    pub fn orphaned_locks(&self) -> BTreeSet<&str> {
-        let reports = self.clusters.iter().filter_map(|cluster| cluster.report.as_ref());
-        let reported = reports.flat_map(|report| self.orphaned_locks_in(report));
-        reported.chain(self.orphaned_locks.values()).map(String::as_str).collect()
-    }
-
-    /// Stores orphaned locks outside the reports, so that they outlast the deletion of a cluster.
-    /// Users beyond [`limits::LOCKS_MAX`] are left out.
-    pub(super) fn keep_orphaned_locks(&mut self, users: Vec<String>) {
-        let room = limits::LOCKS_MAX.saturating_sub(self.orphaned_locks.len());
-        self.orphaned_locks
-            .extend(users.into_iter().take(room).map(|user| (UserName::folded(&user), user)));
+    /// The clusters whose agents keep orphaned locks, each with one such user. A user leaves this list by
+    /// being locked or unlocked here.
+    pub fn orphaned_locks(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.clusters.iter().flat_map(|row| {
+            let users = row.report.iter().flat_map(|report| self.orphaned_locks_in(report));
+            users.map(|user| (row.id.as_str(), user.as_str()))
+        })
     }
 
     /// The users in a stored report whose locks are still orphaned.
@@ -73,6 +66,10 @@ impl Management {
         }
         let Some(lock) = self.locks.get(user) else { return true };
 
+        if lock.is_sign_out {
+            return true;
+        }
+
         // An unlock that the agent has yet to fetch will end the agent's lock.
         let has_yet_to_fetch = revision != 0 && lock.revision > revision;
         lock.is_unlocked && !has_yet_to_fetch
@@ -80,7 +77,10 @@ impl Management {
 
     /// Whether this user has an orphaned lock, ignoring case.
     pub fn has_orphaned_lock(&self, user: &str) -> bool {
-        self.orphaned_locks().iter().any(|name| UserName::are_same(name, user))
+        // Feature levels up to 12 also have those of deleted clusters.
+        let reported = self.orphaned_locks().map(|(_, name)| name);
+        let mut all = reported.chain(self.locks_of_deleted_clusters.values().map(String::as_str));
+        all.any(|name| UserName::are_same(name, user))
     }
 
     /// Whether this revision, which is a log time, lies in a span that a restore has discarded.
@@ -113,14 +113,11 @@ impl Management {
 }
 
 impl AgentHandler<'_> {
-    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it. The orphaned
-    /// locks in its report are kept, because no other cluster may know them.
+    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it.
     pub(crate) fn remove_managed(&mut self, id: &str) {
-        if let Some(report) = self.management.clusters.report(id) {
-            let users = self.agents().lasting_orphaned_locks(report).into_iter().cloned().collect();
-            self.management.keep_orphaned_locks(users);
+        if !self.entry.has(Feature::OwnRows) {
+            self.keep_orphaned_locks_at_level_12(id);
         }
-
         if self.management.clusters.get(id).is_some() {
             self.management.enrollment_tokens.delete_used_reusable(id, None);
         }
@@ -163,7 +160,23 @@ impl AgentHandler<'_> {
         for cluster in self.management.clusters.clone().iter() {
             if cluster.report.as_ref().is_some_and(|report| report.has_newer_state) {
                 self.modify_managed(&cluster.id, |cluster| {
-                    cluster.report.get_or_insert_default().has_newer_state = false;
+                    let report = cluster.report.get_or_insert_default();
+                    report.has_newer_state = report.kept_policies().is_some();
+                });
+            }
+        }
+    }
+
+    /// Makes the agents that keep policies from a gap of the log follow this server again. A change of
+    /// a policy does not do that, because its author may not know of the loss.
+    fn drop_kept_policies(&mut self) {
+        for cluster in self.management.clusters.clone().iter() {
+            if let Some(time) = cluster.report.as_ref().and_then(SyncReport::kept_policies) {
+                self.modify_managed(&cluster.id, |cluster| {
+                    cluster.set_dropped_policies(time);
+                    let report = cluster.report.get_or_insert_default();
+                    report.set_kept_policies(None);
+                    report.has_newer_state = false;
                 });
             }
         }
@@ -171,8 +184,8 @@ impl AgentHandler<'_> {
 }
 
 impl<'a> Agents<'a> {
-    /// The orphaned locks that outlast a report when it is replaced or deleted.
-    pub(super) fn lasting_orphaned_locks(self, report: &'a SyncReport) -> Vec<&'a String> {
+    /// The orphaned locks that outlast a report when it is replaced.
+    pub(crate) fn lasting_orphaned_locks(self, report: &'a SyncReport) -> Vec<&'a String> {
         if !self.entry.has(Feature::Conditions) {
             return Vec::new();
         }
@@ -186,8 +199,31 @@ impl<'a> Agents<'a> {
         observation.is_some_and(|observation| observation.has_wrong_client_secret)
     }
 
+    /// Whether the agent of this cluster got its policies at a time that the log has lost, and no operator
+    /// has dropped them.
+    pub(super) fn are_policies_lost(self, id: &str, time: LogTime) -> bool {
+        let Some(row) = self.management.clusters.get(id) else { return false };
+        // A time that was ahead of the log may lie in no gap once the log has passed it.
+        let was_lost = row.report.as_ref().and_then(SyncReport::kept_policies) == Some(time);
+        (was_lost || self.is_lost(time)) && row.dropped_policies() != Some(time)
+    }
+
+    /// Whether an agent keeps locks or policies that this state lacks.
+    pub fn is_any_ahead(self) -> bool {
+        let keeps_policies =
+            |row: &ManagedCluster| matches!(self.agent_policies(&row.id), AgentPolicies::Newer(_));
+        self.management.orphaned_locks().next().is_some()
+            || self.management.clusters.iter().any(keeps_policies)
+    }
+
     pub fn agent_policies(self, id: &str) -> AgentPolicies<'a> {
         let management = &self.management;
+        if let Some(report) = management.clusters.report(id)
+            && report.kept_policies().is_some()
+        {
+            return AgentPolicies::Newer(&report.bound_roles);
+        }
+
         let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };
         let Some(row) = management.clusters.get(id) else { return AgentPolicies::Current };
         let Some(cluster) = self.fleet.get(id) else { return AgentPolicies::Current };
@@ -218,7 +254,8 @@ impl ReplicatedCommand for ConfirmPolicies {
     }
 
     fn has_effect(&self, before: &State, _: &State) -> bool {
-        !before.management.discarded.is_empty()
+        let mut reports = before.management.clusters.iter().flat_map(|row| &row.report);
+        !before.management.discarded.is_empty() || reports.any(|it| it.kept_policies().is_some())
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
@@ -226,6 +263,7 @@ impl ReplicatedCommand for ConfirmPolicies {
 
         state.management.next_revision(state.time);
         state.agent_handler().confirm_policies();
+        state.agent_handler().drop_kept_policies();
         Ok(())
     }
 }

@@ -2,23 +2,24 @@
 //!
 //! Such a *rollback* looks like a restart after a downtime, so the state remembers each *gap*: the
 //! log time between the last command before an election and the first one after it. Nothing has
-//! happened in a gap. A *witness*, which is an agent or a backup, that has a time from within a gap
+//! happened in a gap. Whoever has a time from within a gap
 //! has therefore seen commands that the log has lost.
 //!
 //! ```text
 //! this log   ──●──●──●┄┄┄┄┄┄┄┄┄ gap ┄┄┄┄┄┄┄┄┄●──●──►
-//! lost                └──●──●──●   ◄── a witness has one of these times
+//! lost                └──●──●──●   ◄── a backup or an agent has one of these times
 //! ```
 //!
-//! The gap then counts as discarded, and the rules of [`super::restores`] and of the quarantine
-//! apply. A false witness gains little: no other agent has a time from that gap, and a quarantine
-//! refuses nothing that would otherwise succeed.
+//! Only a backup is a *witness* for the group. The gap then counts as discarded, and the rules of
+//! [`super::restores`] and of the quarantine apply. An agent speaks only for its own cluster, which
+//! keeps what it has. Logs of releases up to 0.12.0 also have agents as witnesses.
 
 use std::time::Duration;
 
 use muster_hooks::mutant;
 use muster_log::{LostTime, RecordRollback, Rejection};
-use muster_types::v1::SyncRequest;
+use muster_types::v1::SyncRevisions;
+use prost::Message as _;
 
 use super::restores::{contains, span};
 use super::{Agents, Management};
@@ -33,17 +34,11 @@ use crate::{LogTime, State, limits, owner};
 const GAP_MIN: Duration = Duration::from_millis(100);
 
 impl Agents<'_> {
-    /// The command for an agent that has seen a state which this log has lost, unless that is
-    /// known. This state must include all acknowledged changes.
-    pub fn rollback_seen_by_agent(self, request: &SyncRequest) -> Option<RecordRollback> {
-        let received = request.received.unwrap_or_default();
-        let command = RecordRollback {
-            cluster: request.id.clone(),
-            backup: String::new(),
-            seen_us: vec![request.state_time, received.locks, received.groups, received.license],
-            policies_us: received.policies_time,
-        };
-        if self.is_rollback_shown_by(&command) { Some(command) } else { None }
+    /// Whether this log has lost the commands of that time. This state must include all acknowledged
+    /// changes.
+    pub(super) fn is_lost(self, time: LogTime) -> bool {
+        let is_in_gap = self.management.gaps.iter().any(|gap| contains(gap, time));
+        (is_in_gap || self.is_ahead(time)) && !mutant!(RollbackUnnoticed)
     }
 
     /// The command for a backup of this group, if the `time` of its state shows a rollback.
@@ -79,9 +74,12 @@ impl Agents<'_> {
             && row.is_some_and(|row| row.lost_policies() != Some(witness.policies()))
     }
 
-    /// What agents get as the server's group. It changes with each rollback, like the ID after a
-    /// restore, so that they fetch all locks again and report those that are lost.
-    pub fn group_for_agents(self, group_id: &str) -> String {
+    /// What an agent gets as the server's group. It changes with each rollback, like the ID after a
+    /// restore, so that the agent fetches all locks again and reports those that are lost.
+    pub fn group_for_agent(self, group_id: &str, received: &SyncRevisions) -> String {
+        if self.is_lost(LogTime::from_micros(received.locks)) {
+            return format!("{group_id}-{}", received.locks);
+        }
         match self.management.counters.rollback() {
             None => group_id.to_owned(),
             Some(time) => format!("{group_id}-{}", time.as_micros()),
@@ -116,6 +114,14 @@ impl ReplicatedCommand for RecordRollback {
         state.require(Feature::Rollbacks)?;
         limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
         limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
+        if let Some(carried_over) = &self.carried_over {
+            state.require(Feature::OwnRows)?;
+            limits::check_size(
+                "carried_over",
+                carried_over.encoded_len(),
+                limits::CARRIED_OVER_BYTES_MAX,
+            )?;
+        }
         // Another witness may have been faster.
         if !state.agents().is_rollback_shown_by(self) {
             return Ok(());
@@ -139,6 +145,9 @@ impl ReplicatedCommand for RecordRollback {
         }
         if !state.quarantine.is_active() {
             state.quarantine.start_after_rollback(name_of(self), now);
+            if let Some(carried_over) = self.carried_over.clone() {
+                state.quarantine.set_carried_over(carried_over);
+            }
         }
         Ok(())
     }
@@ -164,7 +173,7 @@ impl Management {
         has_lost_gap
     }
 
-    /// Changes the result of [`Agents::group_for_agents`], so that agents fetch all locks again.
+    /// Changes the result of [`Agents::group_for_agent`], so that agents fetch all locks again.
     fn publish_rollback(&mut self, now: LogTime) {
         self.next_revision(now);
         let time = self.revision_time();

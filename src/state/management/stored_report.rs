@@ -18,6 +18,10 @@ use crate::level::Feature;
 use crate::limits;
 use crate::texts::sanitized;
 
+/// A row cannot store that yet. Delete this in 0.14.0.
+const KEPT_AT_LEVEL_12: &str = "its agent keeps policies that Muster has lost: repeat those changes, or \
+    drop them with muster upgrade finalize and muster restore confirm";
+
 impl Agents<'_> {
     /// The report to store. It keeps confirmed and orphaned locks from the previous report.
     pub(super) fn report_record(
@@ -36,8 +40,8 @@ impl Agents<'_> {
             .known_revision(sent_report.locks)
             .min(management.lock_revision_for(&request.id));
         let has_newer_state = self.has_newer_state(&request.id, &received);
+        let kept_policies = self.kept_policies(&request.id, &received);
 
-        let locked_users = locked_users_in(sent_report, has_newer_state);
         let mut report = SyncReport {
             policies: sent_report.policies,
             locks: confirmed_revision.max(stored_report.locks),
@@ -45,7 +49,11 @@ impl Agents<'_> {
             problem: sanitized(&sent_report.problem, limits::AGENT_PROBLEM_BYTES_MAX),
             drift: sent_report.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
             has_newer_state,
-            lost_locks: self.orphaned_locks_to_store(stored_report, locked_users, received.locks),
+            lost_locks: self.orphaned_locks_to_store(
+                stored_report,
+                &sent_report.locked_users,
+                received.locks,
+            ),
             ..SyncReport::default()
         };
 
@@ -60,6 +68,15 @@ impl Agents<'_> {
         if let Some(observation) = &sent_report.observation {
             report.observation =
                 Some(self.observation_to_store(observation, confirmed_revision, secret));
+        }
+
+        if self.entry.has(Feature::OwnRows) {
+            report.set_kept_policies(kept_policies);
+            report.has_newer_state |= kept_policies.is_some();
+        } else if kept_policies.is_some()
+            && let Some(observation) = &mut report.observation
+        {
+            KEPT_AT_LEVEL_12.clone_into(&mut observation.policies_problem);
         }
 
         let is_new_agent = received.policies == 0;
@@ -118,16 +135,11 @@ impl Agents<'_> {
     }
 }
 
-/// The users whom the agent has locked. The agent of an earlier release, which sends no
-/// observation, lists them only while it has newer state.
-fn locked_users_in(report: &v1::SyncReport, has_newer_state: bool) -> &[String] {
-    if has_newer_state || report.observation.is_some() { &report.locked_users } else { &[] }
-}
-
 /// A new agent has not fetched the roles and the drift of its predecessor yet, so they stay.
 fn inherit_from_predecessor(report: &mut SyncReport, stored: &SyncReport) {
     if report.has_newer_state {
         report.policies = stored.policies;
+        report.kept_policies_us = stored.kept_policies_us;
     }
     report.drift.clone_from(&stored.drift);
     report.bound_roles.clone_from(&stored.bound_roles);

@@ -15,6 +15,7 @@ use prost::Message;
 use super::locks::was_locked;
 use super::{Agents, Management, policies};
 use crate::auth::principal::GROUP_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::secret::Digest;
@@ -22,6 +23,10 @@ use crate::{LogTime, rejection};
 
 /// A page of locks or of groups ends with the change that reaches this size.
 const CHANGES_BYTES_TARGET: usize = 64 << 10;
+
+/// Marks a revision of groups that an agent has got before its cluster's first access report. With the
+/// report, the revision is [unknown](Management::known_revision), so the agent fetches all groups again.
+const WITHOUT_REPORT: u64 = 1 << 63;
 
 /// The part of a response that concerns policies.
 struct PolicyUpdate<'a> {
@@ -76,8 +81,8 @@ impl<'a> Agents<'a> {
     }
 
     /// What is new for the agent of a cluster, or none if the cluster is unknown. Nothing is new if
-    /// the response repeats the `received` revisions. The caller fills in `group`, see
-    /// [`Agents::group_for_agents`].
+    /// the response repeats the `received` revisions. The caller fills in `installation` and `group`, see
+    /// [`Agents::group_for_agent`].
     pub fn sync_response(
         self,
         id: &str,
@@ -90,10 +95,15 @@ impl<'a> Agents<'a> {
         let provider = management.login_provider(id);
 
         let update = self.policies_since(id, cluster, report, received);
-        let locks = management.locks_since(id, received.locks);
+        let mut locks = management.locks_since(id, received.locks);
+        // The agent would take a sign-out for the end of a lock that only it has.
+        let is_kept = |user: &str| {
+            report.is_some_and(|it| it.lost_locks.iter().any(|kept| UserName::are_same(kept, user)))
+        };
+        locks.changes.retain(|lock| !lock.is_sign_out || !is_kept(&lock.user));
         let mut lock_changes = locks_to_apply(&locks.changes, report, provider);
         lock_changes.extend(self.sign_outs_to_apply(id, received.locks));
-        let groups = management.groups_since(received.groups, provider);
+        let groups = self.groups_since(id, received.groups, provider);
         let (rotation, rotation_revision) = management.pending_rotation(id).unzip();
 
         let revisions = SyncRevisions {
@@ -117,7 +127,8 @@ impl<'a> Agents<'a> {
             locks: lock_changes,
             groups: groups.changes.into_iter().map(|user| group_change(self, user)).collect(),
             rotation,
-            has_newer_state: self.has_newer_state(id, received),
+            has_newer_state: self.has_newer_state(id, received)
+                || self.kept_policies(id, received).is_some(),
             time: now.max(self.entry.time).to_proto(),
             group: String::new(),
             has_last_lock: locks.revision >= management.locks.revision(),
@@ -125,7 +136,7 @@ impl<'a> Agents<'a> {
             bound_roles: update.inherited.map_or_default(bound_roles),
             left_roles: update.inherited.map_or_default(left_roles),
             issuer_change: self.issuer_change(id),
-            state_time: self.entry.time.as_micros(),
+            installation: String::new(),
             announced_ca: management.ca_to_follow(id),
             access: self.access_request(id),
         })
@@ -152,7 +163,8 @@ impl<'a> Agents<'a> {
         let cluster_policies = self.management.policies.of(id, cluster);
         let version = policies::version(cluster_policies.iter().copied());
         let is_current = version == received.policies;
-        let is_discarded = self.management.are_policies_discarded(id, received.policies_time);
+        let is_discarded = self.management.are_policies_discarded(id, received.policies_time)
+            || self.are_policies_lost(id, LogTime::from_micros(received.policies_time));
 
         // A new agent has no record of policies, so only the report of its predecessor shows that
         // the cluster has newer ones.
@@ -179,6 +191,37 @@ impl<'a> Agents<'a> {
             update.time = self.entry.time.as_micros();
         }
         update
+    }
+
+    /// When the agent got its policies, if they differ from this server's, and are from a gap of the log.
+    pub(super) fn kept_policies(self, id: &str, received: &SyncRevisions) -> Option<LogTime> {
+        let time = LogTime::from_micros(received.policies_time);
+        if !self.are_policies_lost(id, time) {
+            return None;
+        }
+        let current = policies::version(self.management.policies.of(id, self.fleet.get(id)?));
+        (current != received.policies).then_some(time)
+    }
+
+    /// A cluster gets only the groups of the users whom it knows, or who have signed in there.
+    fn groups_since(self, id: &str, received: u64, provider: LoginProvider) -> Page<'a, KnownUser> {
+        let management = self.management;
+        let report = management.access_reports.get(id);
+        let is_filtered = self.entry.has(Feature::ClusterLogins);
+        let mark = if is_filtered && report.is_none() { WITHOUT_REPORT } else { 0 };
+
+        let known = management.known_revision(received & !mark);
+        let mut changes = match provider {
+            LoginProvider::BuiltIn => page(management.users.changed_after(known)),
+            LoginProvider::Other => Vec::new(),
+        };
+        let revision = changes.last().map_or(known, |user| user.revision);
+        changes.retain(|user| {
+            !is_filtered
+                || management.users.has_signed_in(&user.user, id, self.entry.time)
+                || report.is_some_and(|report| report.has_member(&user.user))
+        });
+        Page { changes, revision: if revision == 0 { 0 } else { revision | mark } }
     }
 
     /// Whether the agent has received changes that a restore has discarded here.
@@ -212,16 +255,6 @@ impl Management {
         if revision >= self.locks.revision() {
             revision = revision.max(self.lock_revision_for(id));
         }
-        Page { changes, revision }
-    }
-
-    fn groups_since(&self, received: u64, provider: LoginProvider) -> Page<'_, KnownUser> {
-        let known = self.known_revision(received);
-        let changes = match provider {
-            LoginProvider::BuiltIn => page(self.users.changed_after(known)),
-            LoginProvider::Other => Vec::new(),
-        };
-        let revision = changes.last().map_or(known, |user| user.revision);
         Page { changes, revision }
     }
 

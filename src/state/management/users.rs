@@ -14,6 +14,9 @@ use prost::Message as _;
 
 use crate::{LogTime, limits};
 
+/// The key in `KnownUser.cluster_logins_us` for logins whose clusters are not stored.
+pub(crate) const ANY_CLUSTER: &str = "";
+
 /// Sorts all spellings of a principal next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
@@ -62,6 +65,15 @@ impl KnownUsers {
         }
         let newest_record = records.into_iter().max_by_key(|record| record.seen())?;
         Some(newest_record.user.as_str())
+    }
+
+    /// Whether the user may have signed in at the cluster, in any spelling.
+    pub(super) fn has_signed_in(&self, user: &str, cluster: &str, now: LogTime) -> bool {
+        self.spellings(user).into_iter().any(|known| {
+            let logins = &known.cluster_logins_us;
+            logins.contains_key(cluster)
+                || logins.get(ANY_CLUSTER).is_some_and(|until| now.as_micros() <= *until)
+        })
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KnownUser> {

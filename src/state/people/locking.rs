@@ -74,7 +74,7 @@ impl ReplicatedCommand for LockUser {
         if !self.reason.is_empty() {
             lock.reason.clone_from(&self.reason);
         }
-        state.management.orphaned_locks.remove(&UserName::folded(&self.user));
+        state.management.locks_of_deleted_clusters.remove(&UserName::folded(&self.user));
 
         let applied = state.people_handler().enforce_lock(lock, person);
         Ok(LockApplied { was_locked, ..applied })
@@ -226,7 +226,7 @@ impl PeopleHandler<'_> {
     }
 
     /// Stores a lock under a new revision, so that agents fetch it.
-    pub(super) fn publish_lock(&mut self, mut lock: UserLock) -> UserLock {
+    pub(crate) fn publish_lock(&mut self, mut lock: UserLock) -> UserLock {
         lock.revision = self.management.next_revision(self.entry.time);
         self.management.locks.set(lock.clone());
         lock
@@ -237,8 +237,11 @@ impl PeopleHandler<'_> {
     /// the time `until`.
     pub(crate) fn sign_out_of_clusters(&mut self, name: &str, until: LogTime, reason: &str) {
         // Agents already revoke the tokens of a locked user, and would take the ended lock for an
-        // unlock.
-        if self.management.locks.is_locked(name) || self.management.has_orphaned_lock(name) {
+        // unlock. Only the clusters that keep an orphaned lock are spared, except at lower levels.
+        let is_sign_out = self.entry.has(Feature::OwnRows);
+        if self.management.locks.is_locked(name)
+            || (!is_sign_out && self.management.has_orphaned_lock(name))
+        {
             return;
         }
         let Some(earlier_lock) = self.management.locks.stored_or_new(name) else { return };
@@ -250,6 +253,7 @@ impl PeopleHandler<'_> {
             reason: format!("signed out, because {reason}"),
             is_unlocked: true,
             folds_case: true,
+            is_sign_out,
             ..UserLock::default()
         };
         self.publish_lock(

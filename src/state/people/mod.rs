@@ -4,6 +4,7 @@
 //! change all three together, so that a lock or a revocation misses nothing.
 
 pub mod cluster_clients;
+mod cluster_logins;
 mod derived_groups;
 pub(crate) mod end_access;
 mod forgotten_accounts;

@@ -56,7 +56,7 @@ impl ReplicatedCommand for UnlockUser {
         for lock in ending_locks {
             state.people_handler().end_lock(lock);
         }
-        state.management.orphaned_locks.remove(&UserName::folded(&self.user));
+        state.management.locks_of_deleted_clusters.remove(&UserName::folded(&self.user));
         Ok(())
     }
 }
@@ -64,7 +64,10 @@ impl ReplicatedCommand for UnlockUser {
 impl PeopleHandler<'_> {
     pub(crate) fn end_lock(&mut self, lock: UserLock) {
         self.management.enrollment_tokens.resume_after(&lock);
-        self.publish_lock(UserLock { is_unlocked: true, ..lock }.with_unlocked(self.entry.time));
+        self.publish_lock(
+            UserLock { is_unlocked: true, is_sign_out: false, ..lock }
+                .with_unlocked(self.entry.time),
+        );
     }
 
     /// After a restore, agents may enforce a lock that this server no longer has. Agents learn of

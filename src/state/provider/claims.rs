@@ -50,6 +50,7 @@ impl AccountHandler<'_> {
             account.set_cluster_login(self.entry.time);
         }
         self.store_account(account, &person.directory_server);
+        self.people_handler().note_cluster_logins(grant, &person.email);
     }
 
     /// Whether the grant's claims include groups. A SAML assertion has the groups even if the

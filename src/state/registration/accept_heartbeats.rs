@@ -55,25 +55,32 @@ fn receive_heartbeat(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
 /// After a restore, the credentials may be newer than the state, so the sender must only retry.
 fn reject_credentials(state: &mut State, heartbeat: &Beat) -> BeatOutcome {
     let now = state.time;
-    let listed_before = state.quarantine.unknown_count();
     let agent = if state.has(Feature::RestoreChecklist) {
         heartbeat.agent()
     } else {
         AgentKind::Unspecified
     };
-    if !state.quarantine.record_unknown(&heartbeat.id, agent, now) {
+    // The sender is not authenticated, so the ID can be any text.
+    let is_visible = check_visible("id", &heartbeat.id).is_ok();
+    if !state.quarantine.is_active() {
+        if state.has(Feature::ListedUnknownClusters) && is_visible && !is_deleted(state, heartbeat)
+        {
+            state.unknown_clusters.record(state.entry(), &heartbeat.id, agent);
+        }
         state.monitor().record_rejected_secret(heartbeat, now);
         return BeatOutcome::IdOrSecretInvalid;
     }
 
-    // The sender is not authenticated, so the ID can be any text.
-    if state.quarantine.unknown_count() > listed_before
-        && check_visible("id", &heartbeat.id).is_ok()
-    {
+    if state.unknown_clusters.record(state.entry(), &heartbeat.id, agent) && is_visible {
         let event = Event::about(&heartbeat.id, FleetEventKind::UnknownClusterHeartbeat);
         state.events.record(state.entry(), event);
     }
     BeatOutcome::Quarantined
+}
+
+fn is_deleted(state: &State, heartbeat: &Beat) -> bool {
+    secret::read("secret_digest", &heartbeat.secret_digest)
+        .is_ok_and(|secret| state.is_registration_ended(&heartbeat.id, &secret))
 }
 
 /// An accepted heartbeat shows that its cluster is known, uses its OIDC client, and has the license.
@@ -81,8 +88,11 @@ fn note_sender(state: &mut State, heartbeat: &Beat) {
     if !state.has(Feature::CompletedActivations) {
         return note_sender_at_level_2(state, heartbeat);
     }
-    state.quarantine.resolve(&heartbeat.id);
-    state.identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, state.time);
+    state.unknown_clusters.resolve(&heartbeat.id);
+    let linked_to = state.management.clusters.of_client(&heartbeat.client_id);
+    if !state.has(Feature::OwnRows) || linked_to.is_none_or(|id| id == heartbeat.id) {
+        state.identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, state.time);
+    }
     state.management.record_heartbeat(heartbeat, state.entry());
 }
 

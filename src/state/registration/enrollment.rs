@@ -229,10 +229,9 @@ impl Enrollment<'_> {
         }
 
         let is_unattended = self.command.by_agent || self.token.is_some();
-        let row = state.management.clusters.get(&self.command.id);
         if is_unattended
             && self.has_agent_secret(state)
-            && row.is_some_and(|row| state.agents().has_second_agent(row, state.time))
+            && state.agents().second_agent(&self.command.id, state.time).is_some()
         {
             let reason = "two agents report with the same credentials";
             return Err(rejection::with_subject(RejectionKind::EnrollmentOfOtherCluster, reason));

@@ -10,3 +10,4 @@ mod license;
 mod license_server_link;
 mod new_secrets;
 mod own_entry;
+mod refused_clusters;

@@ -171,8 +171,7 @@ fn successful_heartbeat_resolves_an_unknown_cluster() {
             heartbeat late/s
             ",
         );
-        let known: Vec<_> =
-            replica.state.quarantine().unknown_clusters().map(|(id, _)| id).collect();
+        let known: Vec<_> = replica.state.unknown_clusters().iter().map(|(id, _)| id).collect();
         assert_eq!(known, strays);
     }
 }

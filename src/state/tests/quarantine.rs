@@ -23,7 +23,7 @@ impl ScriptReplica {
 }
 
 fn format_unknown_clusters(replica: &ScriptReplica) -> String {
-    let strays = replica.state.quarantine().unknown_clusters();
+    let strays = replica.state.unknown_clusters().iter();
     strays.fold(String::new(), |output, (id, it)| {
         format!("{output}{id}×{}@{} ", it.heartbeats, it.last_heartbeat.as_seconds())
     })
@@ -98,12 +98,10 @@ fn unknown_clusters_are_limited_and_survive_a_snapshot() {
     for n in 0..=limits::UNKNOWN_CLUSTERS_MAX {
         replica.apply(&command(&format!("heartbeat c{n}/s")));
     }
-    assert_eq!(replica.state.quarantine().unknown_count(), limits::UNKNOWN_CLUSTERS_MAX);
-    assert_eq!(replica.state.quarantine().unlisted_heartbeats(), 3);
+    assert_eq!(replica.state.unknown_clusters().count(), limits::UNKNOWN_CLUSTERS_MAX);
+    assert_eq!(replica.state.unknown_clusters().unlisted_heartbeats(), 3);
     let loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
-    replica.run_line("confirm-restore");
-    assert_eq!(replica.state.quarantine().unknown_count(), 0);
 }
 
 #[test]

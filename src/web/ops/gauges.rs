@@ -43,7 +43,8 @@ pub(super) fn set_failure_tolerance(voters: Option<usize>) {
 fn update_license_gauges(state: &State) {
     let quarantine = state.quarantine();
     gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
-    let unknown = saturating_cast::<u64>(quarantine.unknown_count());
+    let unknown = if quarantine.is_active() { state.unknown_clusters().count() } else { 0 };
+    let unknown = saturating_cast::<u64>(unknown);
     gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
 
     let license = state.licensing().record();

@@ -66,7 +66,7 @@ fn flags_and_settings_have_the_same_duration_syntax() {
     for (duration, is_valid) in [
         ("7d", true),
         ("1d12h", true),
-        ("0.5d", true),
+        ("1.5d", true),
         ("999999d", true),
         ("7", false),
         ("1y", false),

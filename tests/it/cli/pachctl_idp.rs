@@ -94,7 +94,7 @@ async fn idp_output_matches_pachctl() {
         E$ idp set-config --config -
         2| Stored the settings of the identity provider at SERVER.
         E$ idp set-config
-        2| id_token_expiry must be a duration of at least 1s, such as 24h or 1h30m, or empty for the default
+        2| id_token_expiry must be a duration of at least 1s, such as 1h30m or 7d, or empty for the default
         exit 1
         E$ idp set-config
         2| unable to parse config: it is empty

@@ -12,7 +12,7 @@ use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup, deferred_at, starting_at};
 use crate::support::wait;
 
-const OLD_LEVEL: u32 = level::FLOOR - 2;
+const OLD_LEVEL: u32 = level::FLOOR - 1;
 const CLUSTERS: [&str; 3] = ["a", "b", "c"];
 
 struct OldGroup {

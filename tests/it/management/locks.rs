@@ -5,6 +5,7 @@ use muster_agent::ROBOT;
 use serde_json::json;
 
 use super::administrator::Administrator;
+use crate::support::auth::use_token;
 use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
 use crate::support::wait;
 
@@ -134,11 +135,10 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
 /// The snapshot is from before the lock of Bob.
 fn restore_loses_a_lock(admin: &mut Administrator) {
     admin.restore("saved.snap");
-    wait::until("the adopted lock", || {
-        admin.run("user list-locks -o json").out.find("through a restore")
-    });
-    assert!(admin.ok("restore confirm --dry-run").contains("plan: "));
-    assert_eq!(admin.json("user list-locks")["lost"], json!([]));
+    admin.wait_json("user list-locks", "/lost", json!(["user:bob@x.example"]));
+    assert!(admin.run("restore status").out.contains("muster user lock"));
+    admin.run("user lock bob@x.example --wait 0s");
+    admin.wait_json("user list-locks", "/lost", json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,15 +160,21 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     admin.replicas.kill(0);
     admin.replicas.set_data_folder(0, old_disk);
     admin.replicas.restart(0);
-    wait::until("the adopted lock", || {
-        admin.run("user list-locks -o json").out.find("through a restore")
-    });
-    wait::until("the incident", || admin.ok("incident list -o json").find("the agent of a shows"));
-    assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
+    wait::until("the incident", || admin.ok("incident list -o json").find("that Muster lacks"));
+    let status = admin.json("restore status");
+    assert_eq!(status["quarantined"], false, "{status}");
+    assert_eq!([&status["newer_locks"], &status["newer_policies"]], [&json!(["a"]); 2]);
+    assert_eq!(admin.json("user list-locks")["locks"], json!([]));
 
     let of_bob = pachd.sign_in("bob@x.example", &[]);
     wait::until("the revocation", || (!pachd.is_valid(&of_bob)).then_some(()));
     assert_eq!(pachd.roles("", "user:ann@x.example"), ["repoReader"]);
+
+    admin.run("user unlock bob@x.example");
+    admin.ok("restore confirm --yes");
+    wait_roles(&["clusterAdmin"]);
+    admin.wait_json("restore status", "/newer_locks", json!([]));
+    admin.wait_json("restore status", "/newer_policies", json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,4 +189,27 @@ async fn a_confirmation_and_its_time_outlast_the_agent() {
     admin.run("user lock carl@x.example --wait 0s");
     admin.wait_json("user describe-lock carl@x.example --wait 0s", "/unreachable", 1);
     assert_eq!(admin.json("user describe-lock ann@x.example --wait 0s")["clusters"], confirmed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_takes_locks_and_revocations_from_the_newest_backup() {
+    let store = tempfile::tempdir().unwrap();
+    let mut admin =
+        Administrator::with_flags(&[&format!("--backup-to={}", store.path().display())]).await;
+    admin.ok("auth set enterprise clusterAdmin robot:leaked");
+    let leaked = admin.ok("auth get-robot-token leaked --enterprise --quiet");
+    admin.ok("snapshot save old.snap");
+    admin.run("user lock ann@x.example");
+    admin.ok("auth revoke --user robot:leaked --enterprise");
+    admin.ok("backup create");
+
+    admin.restore("old.snap");
+    let carried = &admin.json("restore status")["newer_backup"];
+    assert_eq!(carried["locked_users"], json!(["user:ann@x.example"]), "{carried}");
+    assert_eq!(carried["robots"], json!(["robot:leaked"]));
+    admin.ok("restore confirm --yes");
+    assert!(admin.ok("user list-locks").contains("ann@x.example"));
+    admin.ok("user unlock ann@x.example");
+    use_token(&admin.cli, leaked.trim());
+    assert_ne!(admin.run("cluster list").code, 0);
 }

@@ -3,6 +3,7 @@
 use expect_test::expect;
 use muster_pachyderm::enterprise_v2::State;
 
+use super::RunningAgent;
 use super::administrator::{Administrator, enroll};
 use crate::support::authority::Authority;
 use crate::support::test_pachd::TestPachd;
@@ -122,4 +123,20 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
     assert!(admin.run("status").out.contains("the current license has not reached 1 cluster"));
     plain.heartbeat().await.unwrap();
     admin.wait_json("status", "/management/license_pending/total", 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_agents_with_one_identity_get_no_new_secrets() {
+    let admin = Administrator::start().await;
+    let (original, _agent) = admin.manage("a", 11, "").await;
+    let clone = TestPachd::start(11).await;
+    *clone.state() = original.state().clone();
+    let _copy = RunningAgent::start(&admin.cli.home().join("muster-a/credentials.json"), &clone);
+    let before = secrets(&original);
+
+    wait::until("the refusal", || {
+        admin.run("cluster rotate-secrets a --dry-run").err.find("gets no new secrets")
+    });
+    admin.fails("cluster rotate-secrets a --yes", 1, "gets no new secrets");
+    assert_eq!([secrets(&original), secrets(&clone)], [before.clone(), before]);
 }

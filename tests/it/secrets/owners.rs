@@ -187,6 +187,7 @@ async fn a_setting_refuses_every_other_writer_of_what_it_owns() {
             ("idp delete-client wiki", "IDP_CLIENTS"),
             ("idp rotate-client-secret wiki", "IDP_CLIENTS"),
             ("auth rotate-root-token", "AUTH_ROOT_TOKEN"),
+            ("license delete-cluster --id localhost", "LICENSE_KEY"),
         ] {
             let ran = run(&cli, command, "");
             assert!(ran.code != 0 && ran.err.contains(owner), "{command}: {ran:?}");
@@ -298,6 +299,11 @@ fn a_new_group_waits_for_valid_connectors_and_is_set_up_once() {
     replicas.launch(0);
     replicas.wait_log_line(0, &["the connector \"staff\" is invalid"]);
 
+    let config = "issuer: 'https://id.example', clientID: a, clientSecrt: b, redirectURI: 'https://a.example/callback'";
+    fs::write(&connectors, format!("[{{id: sso, name: SSO, type: oidc, config: {{{config}}}}}]"))
+        .unwrap();
+    replicas.wait_log_line(0, &["write clientSecret"]);
+
     fs::write(&connectors, CONNECTORS).unwrap();
     replicas.wait_ready();
     let cli = root_cli(&replicas, 0);
@@ -308,4 +314,21 @@ fn a_new_group_waits_for_valid_connectors_and_is_set_up_once() {
     replicas.restart(0);
     assert!(!cli.ok(&["auth", "get", "enterprise"]).contains("group:a"));
     assert!(!cli.ok(&["idp", "list-connector"]).contains("staff"));
+}
+
+#[test]
+fn a_replaced_root_token_returns_once_every_voter_has_it_again() {
+    let mut site = Site::start();
+    let cli = root_cli(&site.replicas, 0);
+    let file = site.files.path().join("root-token");
+    let flag = format!("--variable-file=AUTH_ROOT_TOKEN={}", file.display());
+    for (token, first_works) in [(NEW_TOKEN, false), (ROOT_TOKEN, true)] {
+        site.replicas.terminate(2);
+        fs::write(&file, token).unwrap();
+        site.launch_with_variables(2, &[&flag]);
+        wait::until(token, || {
+            let ran = run(&cli, "auth whoami --enterprise", "");
+            (ran.out.contains("pach:root") == first_works).then_some(())
+        });
+    }
 }

@@ -127,7 +127,7 @@ auth:
   localhostIssuer: true
   userAccessibleIssuerHost: ""
   trustedPeers: []
-  commandLineClient: true
+  commandLineClient: null
   roleBindings: {}
 identity:
   host: ""

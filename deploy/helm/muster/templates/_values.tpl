@@ -11,7 +11,7 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
   {{- end -}}
   {{- $chartDefaults := .Files.Get "files/defaults.yaml" | fromYaml -}}
   {{- include "muster.fillEmptyKeys" (list $values $chartDefaults) -}}
-  {{- $defaults := dict "tls.enabled" true "tls.plaintextLogin" false "sharedPort.enabled" false -}}
+  {{- $defaults := dict "tls.enabled" true "tls.plaintextLogin" false "sharedPort.enabled" false "auth.commandLineClient" true -}}
   {{- $isExposed := and $values.sharedPort.enabled (ne $values.sharedPort.service.type "ClusterIP") -}}
   {{- $_ := set $defaults "sharedPort.tls.enabled" (not (empty $isExposed)) -}}
   {{- $_ := set $defaults "ingress.tls.enabled" $values.ingress.enabled -}}

@@ -9,10 +9,10 @@ use std::time::Duration;
 use muster_actors::context::ServerContext;
 use muster_actors::management::{RENEWAL_INTERVAL, Renewal, Report};
 use muster_base::net::rate_limits::AttemptOutcome;
-use muster_log::{AccessPart, Internal, SubmitAccess, SubmitSecrets, SyncRecord};
+use muster_log::{AccessPart, SubmitAccess, SubmitSecrets, SyncRecord};
 use muster_proto::v1::{
     SubmitAccessRequest, SubmitAccessResponse, SubmitSecretsRequest, SubmitSecretsResponse,
-    SyncRequest, SyncResponse, agent_server,
+    SyncReport, SyncRequest, SyncResponse, agent_server,
 };
 use muster_replica::{Call, CallError, NotDone};
 use muster_state::State;
@@ -54,10 +54,14 @@ struct IdleCall {
 }
 
 impl agent_server::Agent for AgentService {
-    async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncResponse>, Status> {
+    async fn sync(
+        &self,
+        mut request: Request<SyncRequest>,
+    ) -> Result<Response<SyncResponse>, Status> {
         // The subscription starts before the read, so that no change is missed.
         let mut changes = self.server.management_revision.subscribe();
         let (_permit, call) = self.admission.admit(&request)?;
+        self.drop_claims_about_other_installation(request.get_mut());
         let arrival = Instant::now();
         let deadline = call.deadline;
 
@@ -112,7 +116,7 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitSecretsResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitSecretsRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&call, id, secret).await?;
+        let state = self.authenticate_writer(&call, id, secret).await?;
         let SubmitSecretsRequest { id, secret, rotation, cluster_secret, client_id, client_secret } =
             request.into_inner();
         let _share = self.clusters.acquire(id.clone())?;
@@ -143,7 +147,7 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitAccessResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitAccessRequest { id, secret, .. } = request.get_ref();
-        self.authenticate(&call, id, secret).await?;
+        self.authenticate_writer(&call, id, secret).await?;
         let SubmitAccessRequest { id, secret, digest, index, is_last, facts } =
             request.into_inner();
         let _share = self.clusters.acquire(id.clone())?;
@@ -194,6 +198,33 @@ impl AgentService {
         Ok(state)
     }
 
+    /// For every request with which an agent changes more than its report.
+    async fn authenticate_writer(
+        &self,
+        call: &Call,
+        id: &str,
+        secret: &str,
+    ) -> Result<State, Status> {
+        let state = self.authenticate(call, id, secret).await?;
+        match state.agents().second_agent(id, self.server.now()) {
+            Some(both) => Err(Status::failed_precondition(both.to_string())),
+            None => Ok(state),
+        }
+    }
+
+    /// The times and locks of an agent that has moved here mean nothing to this server.
+    fn drop_claims_about_other_installation(&self, request: &mut SyncRequest) {
+        let is_other = |state: &State| {
+            let own = &state.server().cluster_id;
+            !request.installation.is_empty() && !own.is_empty() && request.installation != *own
+        };
+        if self.server.reader.with_local(is_other) {
+            request.received = None;
+            let observation = request.report.take().and_then(|report| report.observation);
+            request.report = Some(SyncReport { observation, ..SyncReport::default() });
+        }
+    }
+
     /// `None` unless the secret is valid and the call is idle, as far as the local state knows.
     fn as_idle_call(&self, request: &SyncRequest) -> Option<IdleCall> {
         if self.has_news(request).ok()? {
@@ -201,9 +232,6 @@ impl AgentService {
         }
 
         self.server.reader.with_local(|state| {
-            if state.agents().rollback_seen_by_agent(request).is_some() {
-                return None;
-            }
             let record = self.record_of(state, request);
             if record.as_ref().is_some_and(|record| !self.can_wait(state, record)) {
                 return None;
@@ -230,23 +258,9 @@ impl AgentService {
     async fn store_report(
         &self,
         call: Call,
-        mut state: State,
+        state: State,
         request: &SyncRequest,
     ) -> Result<(), CallError> {
-        // This must come first, or the response would take back what the agent has.
-        if self.is_of_this_group(request)
-            && let Some(rollback) = state.agents().rollback_seen_by_agent(request)
-        {
-            tracing::warn!(
-                cluster = request.id,
-                "an agent has seen a newer state than the group's log: the volumes may have been \
-                 restored from an older snapshot"
-            );
-            let own_call = Call::internal(Internal::LicenseServer, call.deadline);
-            self.server.management.send(own_call, rollback).await?;
-            state = self.server.reader.local();
-        }
-
         let Some(record) = self.record_of(&state, request) else { return Ok(()) };
         // The state would keep old versions of everything that changes during the wait.
         drop(state);
@@ -265,12 +279,6 @@ impl AgentService {
         Ok(response.revisions != Some(received) || is_other_group || wants_access)
     }
 
-    /// Whether the agent's times come from this group.  A new agent names none.
-    fn is_of_this_group(&self, request: &SyncRequest) -> bool {
-        let group = &request.group;
-        group.is_empty() || group.starts_with(&self.server.replica.group_id().to_string())
-    }
-
     /// Reads the local state, which is not older than the state that authenticated the call.
     fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
         self.server.reader.with_local(|state| self.response_from(state, request))
@@ -285,8 +293,9 @@ impl AgentService {
         let received = request.received.unwrap_or_default();
         let mut response =
             state.agents().sync_response(id, &received, now).ok_or(CallError::UnexpectedReply)?;
-        response.group =
-            state.agents().group_for_agents(&self.server.replica.group_id().to_string());
+        let group_id = self.server.replica.group_id().to_string();
+        response.group = state.agents().group_for_agent(&group_id, &received);
+        response.installation.clone_from(&state.server().cluster_id);
         if request.wants_policies && response.policies.is_none() {
             response.policies = state.agents().unchanged_policies(id, &received);
         }

@@ -276,8 +276,8 @@ pub(super) fn list(
     };
 
     let is_first_page = request.page_token.is_empty();
-    let orphaned =
-        if is_first_page { view.state.management().orphaned_locks() } else { BTreeSet::new() };
+    let orphaned = view.state.management().orphaned_locks().map(|(_, user)| user);
+    let orphaned: BTreeSet<&str> = orphaned.take_while(|_| is_first_page).collect();
     Ok(ListLocksResponse {
         lost: orphaned.into_iter().take(PAGE_MAX).map(str::to_owned).collect(),
         locks: page.into_iter().map(status).collect(),

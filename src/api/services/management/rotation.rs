@@ -1,5 +1,7 @@
 //! Asks the agents of the selected clusters to rotate their secrets.
 
+use std::collections::BTreeMap;
+
 use muster_log::RequestRotation;
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{ClusterSample, RotateSecretsRequest, RotateSecretsResponse};
@@ -11,6 +13,8 @@ use tonic::Status;
 use super::{ManagementService, View};
 use crate::repetition;
 use crate::services::fleet::Query;
+
+const REFUSED_MAX: usize = 100;
 
 pub(super) async fn rotate_secrets(
     service: &ManagementService,
@@ -30,17 +34,27 @@ pub(super) async fn rotate_secrets(
         let mut ids = Vec::new();
         let mut requested = ClusterSample::default();
         let mut skipped = ClusterSample::default();
+        let mut refused = BTreeMap::new();
         for (id, _) in
             view.members().filter(|(id, it)| query.matches(view.state.fleet(), id, it, view.now))
         {
-            if view.report(id).is_some() {
+            if let Some(both) = view.state.agents().second_agent(id, view.now) {
+                refused.insert(id.to_owned(), both.to_string());
+            } else if view.report(id).is_some() {
                 view.add_to(&mut requested, id);
                 ids.push(id.to_owned());
             } else {
                 view.add_to(&mut skipped, id);
             }
         }
+        // One such cluster must not keep the others from their rotation.
+        if let Some((id, both)) = refused.first_key_value().filter(|_| ids.is_empty()) {
+            let text = format!("{id} gets no new secrets, because {both}; stop the copy first");
+            return Err(Status::failed_precondition(text));
+        }
+
         let response = RotateSecretsResponse {
+            refused: refused.into_iter().take(REFUSED_MAX).collect(),
             requested: Some(requested),
             skipped: Some(skipped),
             time: view.now.to_proto(),

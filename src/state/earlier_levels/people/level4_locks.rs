@@ -177,7 +177,7 @@ pub(crate) fn lock(
 
     lock.revision = state.management.next_revision(state.time);
     state.management.locks.set(lock.clone());
-    state.management.orphaned_locks.remove(&UserName::folded(&command.user));
+    state.management.locks_of_deleted_clusters.remove(&UserName::folded(&command.user));
     Ok(LockApplied {
         lock: Some(lock),
         was_locked,

@@ -144,7 +144,7 @@ impl<'a> Checks<'a> {
 
     fn deployment(&self) -> Check {
         require(
-            !self.agents.has_second_agent(self.row, self.now),
+            self.agents.second_agent(self.id, self.now).is_none(),
             || "two agents report with its credentials, so a copy of the cluster or of its agent runs",
         )?;
 
@@ -172,6 +172,11 @@ impl<'a> Checks<'a> {
     /// Fails while the agent has locks or policies that a restore has discarded here.
     fn restore(&self) -> Check {
         if let Some(user) = self.agents.management.orphaned_locks_in(self.report).next() {
+            if self.agents.entry.has(Feature::OwnRows) {
+                return Err(ConditionOutcome::Failed(format!(
+                    "its agent keeps locks that Muster lacks, such as that of {user}: run muster restore status"
+                )));
+            }
             let is_restored = self.agents.quarantine.is_active() || self.report.has_newer_state;
             if self.agents.entry.has(Feature::ExactIdentities) && !is_restored {
                 return Err(ConditionOutcome::Failed(format!(

@@ -39,7 +39,7 @@ fn agents_get_only_changes_of_groups_that_the_provider_has_verified() {
     check(
         "enroll c1 agent=a client=one/x as=root => done
          enroll other-provider agent=a as=root => done
-         sign-in ann b a => done
+         sign-in ann b a client=one => done
          sign-in ann a b => done
          sign-in ann scope=email => done
          sign-in ann admins verified=no => done
@@ -55,6 +55,22 @@ fn agents_get_only_changes_of_groups_that_the_provider_has_verified() {
          sign-in Ann c admins => done
          sync c1 => user:Ann in group:admins group:c, user:ann in group:c
          sync c1 => nothing",
+    );
+}
+
+#[test]
+fn a_cluster_gets_only_the_groups_of_users_who_have_signed_in_there() {
+    check(
+        "enroll c1 agent=a client=one/x as=root => done
+         enroll c2 agent=a client=two/x as=root => done
+         sync c1 => policies []
+         sync c2 => policies []
+         sign-in ann a b client=one => done
+         sign-in bob a b client=two => done
+         sign-in ann a => done
+         sign-in bob b => done
+         sync c1 => user:ann in group:a
+         sync c2 => user:bob in group:b",
     );
 }
 

@@ -2,16 +2,18 @@
 //! result after `=>`.
 
 mod access_reports;
+mod carry_over;
 mod commands;
 mod delivery;
 mod enrollment;
 mod locks;
+mod own_row;
 mod policy_ends;
 mod random_locks;
 mod restores;
 mod rollbacks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::RecordSyncs;
 use muster_log::command::Kind;
@@ -74,10 +76,6 @@ impl World {
             }),
             ..SyncRequest::default()
         };
-        if let Some(rollback) = self.replica.state.agents().rollback_seen_by_agent(&request) {
-            self.apply_internal(Kind::RecordRollback(rollback));
-        }
-
         let now = LogTime::from_micros(self.replica.now * 1_000_000);
         if let Some(record) =
             self.replica.state.agents().sync_record(&request, ClientSecret::Unknown, now)
@@ -131,7 +129,10 @@ impl World {
                 });
                 format!("[{}]", pending.map(|(id, _)| id).collect::<Vec<_>>().join(" "))
             }
-            "lost-locks" => format!("{:?}", state.management().orphaned_locks()),
+            "lost-locks" => {
+                let users = state.management().orphaned_locks().map(|(_, user)| user);
+                format!("{:?}", users.collect::<BTreeSet<_>>())
+            }
             "agent" => {
                 let secret = cluster_secret_digest(line.words[1], line.words[2]);
                 let checked = state.agents().authenticate_agent(line.words[1], &secret);
@@ -162,8 +163,9 @@ impl World {
             "sign-in" => {
                 let code = self.replica.index;
                 let user = line.words[1];
+                let client = line.values.get("client").map_or("app", |it| it);
                 let mut login =
-                    command(&format!("code-issue {code} client=app user={user} as=internal"));
+                    command(&format!("code-issue {code} client={client} user={user} as=internal"));
                 let Some(Kind::IssueCode(it)) = &mut login.kind else { unreachable!() };
                 let grant = it.grant.as_mut().unwrap();
                 grant.scopes.push(line.values.get("scope").map_or("groups", |it| it).to_owned());

@@ -1,7 +1,7 @@
 //! Volumes that have gone back in time count as a restore, and a mere downtime does not.
 
 use muster_state::{LogTime, State, level, limits};
-use muster_types::v1::{SyncRequest, SyncRevisions};
+use muster_types::v1::SyncRevisions;
 
 use super::World;
 
@@ -14,6 +14,10 @@ impl World {
         self.replica.index += 1;
         self.replica.now = seconds;
         assert!(!self.run_line("configure id=x as=internal").starts_with("rejected"));
+    }
+
+    fn group_for(&self, id: &str) -> String {
+        self.replica.state.agents().group_for_agent("g", &self.received[id])
     }
 
     fn witness(&self) -> &str {
@@ -50,31 +54,51 @@ fn a_downtime_is_no_restore() {
          rollback b seen=10 as=internal => done",
     );
     assert!(!world.replica.state.quarantine().is_active());
-    assert_eq!(world.replica.state.agents().group_for_agents("g"), "g");
+    assert_eq!(world.group_for("c1"), "g");
 }
 
 #[test]
 fn an_agent_keeps_what_the_volumes_have_lost_even_after_newer_changes() {
     let (mut world, volumes) = with_later_changes();
     world.restart_from(&volumes, 20);
-    world.locked_users = vec!["user:b".to_owned()];
+    assert_ne!(world.group_for("c1"), "g");
+    assert_eq!(world.group_for("c2"), "g");
+
     world.check(&format!(
         "at=21 user-lock user:c as=root => {LOCKED}
-         sync c2 => lock user:c [] until 86421
-         sync c1 => lock user:c [] until 86421, newer
-         lost-locks => {{\"user:b\"}}
-         submit lost agent=a => rejected: QUARANTINED"
+         sync c2 => lock user:c [] until 86421"
     ));
-    assert_eq!(world.witness(), "the agent of c1");
-    assert_ne!(world.replica.state.agents().group_for_agents("g"), "g");
+    world.locked_users = vec!["user:b".to_owned()];
+    world.check(
+        "sync c1 => lock user:c [] until 86421, newer
+         lost-locks => {\"user:b\"}
+         policy new for=group:b roles=repoReader as=root => done
+         sync c1 => newer",
+    );
+    assert!(!world.replica.state.quarantine().is_active());
+    assert!(world.replica.state.agents().is_any_ahead());
 
     world.check(
         "policies-confirm as=root => done
-         sync c1 => policies [old]
-         confirm-restore as=root => done",
+         sync c1 => policies [new old]
+         user-unlock user:b as=root => done
+         sync c1 => unlock user:b [] until 21",
     );
+    world.locked_users.clear();
     world.news("c1");
-    assert!(!world.replica.state.quarantine().is_active());
+    assert!(!world.replica.state.agents().is_any_ahead());
+}
+
+#[test]
+fn repeating_the_lost_change_adopts_the_policies_of_an_agent() {
+    let (mut world, volumes) = with_later_changes();
+    world.restart_from(&volumes, 20);
+    world.check("sync c1 => newer\npolicy-remove old as=root => done");
+    world.news("c1");
+    assert!(!world.replica.state.agents().is_any_ahead());
+    world.check(
+        "policy new for=group:b roles=repoReader as=root => done\nsync c1 => policies [new]",
+    );
 }
 
 #[test]
@@ -83,39 +107,33 @@ fn an_agent_that_is_ahead_of_the_groups_time_keeps_its_policies() {
     world.restart_from(&volumes, 2);
     world.check(
         "sync c1 => newer
-         at=3 confirm-restore as=root => done
+         at=30 invite t as=root => done
          sync c1 => newer
-         at=30 sync c1 => newer",
+         policies-confirm as=root => done
+         sync c1 => policies [old]",
     );
-    assert!(!world.replica.state.quarantine().is_active(), "one claim opens one incident");
-    world.check("policies-confirm as=root => done\nsync c1 => policies [old]");
 }
 
 #[test]
-fn a_false_witness_keeps_nothing_from_other_agents() {
+fn a_false_claim_keeps_nothing_from_other_agents() {
     let (mut world, _) = with_later_changes();
     let claim = SyncRevisions { policies: 1, policies_time: u64::MAX, ..SyncRevisions::default() };
     world.received.insert("c1".to_owned(), claim);
     world.news("c1");
-    assert_eq!(world.witness(), "the agent of c1");
-
     world.check(
         "at=20 sync c2 => policies [], lock user:b [] until 86410
-         at=30 policy new for=group:b roles=repoReader keep=yes as=root => done
+         at=30 policy new for=group:b roles=repoReader as=root => done
          sync c2 => policies [new]",
     );
 }
 
 #[test]
-fn a_backup_or_the_last_response_is_a_witness_without_any_lost_policy() {
+fn a_backup_is_a_witness_without_any_lost_policy() {
     let (mut world, volumes) = with_later_changes();
     world.restart_from(&volumes, 20);
     let state = &world.replica.state;
     for (seconds, is_lost) in [(1, false), (10, true), (20, false), (21, true)] {
         let time = LogTime::from_seconds(seconds);
-        let request =
-            SyncRequest { id: "c2".into(), state_time: time.as_micros(), ..SyncRequest::default() };
-        assert_eq!(state.agents().rollback_seen_by_agent(&request).is_some(), is_lost, "{seconds}");
         assert_eq!(
             state.agents().rollback_seen_in_backup("b", time).is_some(),
             is_lost,

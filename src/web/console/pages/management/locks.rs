@@ -103,8 +103,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
     if !found.lost.is_empty() {
         let text = format!(
-            "A restore has lost the locks of these users, so they can sign in. Lock or unlock \
-             each of them: {}",
+            "Some agents keep locks of these users that Muster lacks, so they can sign in everywhere else. \
+             Lock or unlock each of them: {}",
             found.lost.join(", ")
         );
         page.banner(Tone::Bad, text);
