@@ -48,6 +48,9 @@ pub struct ManagementActor {
 
 accept_commands!(ManagementActor, muster_state::owner::Management);
 
+/// One step of `muster apply`, while the feature level has no entry for all. Delete it in 0.14.0.
+pub struct SingleStep(pub muster_log::command::Kind);
+
 /// Stores the report of an agent.
 pub struct Report(pub SyncRecord);
 
@@ -161,6 +164,15 @@ impl Handler<Request<Report>> for ManagementActor {
         self.waiting.push_back((request.message.0, Some(sender)));
         self.write(context);
         Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
+    }
+}
+
+impl Handler<Request<SingleStep>> for ManagementActor {
+    type Result = Reply;
+
+    fn handle(&mut self, request: Request<SingleStep>, _: &mut Self::Context) -> Reply {
+        let proposer = self.server.proposer();
+        Box::pin(async move { proposer.propose(request.call, request.message.0).await.map(drop) })
     }
 }
 

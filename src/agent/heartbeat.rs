@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::secrets::entropy;
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::HeartbeatRequest;
@@ -102,7 +103,7 @@ pub(super) async fn send_heartbeats(
             Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
             // Retries would use up the rate limits that the repair needs.
             Ok(HeartbeatOutcome::Failed(status))
-                if status.message().contains("with this secret") =>
+                if ErrorReason::of(&status) == Some(ErrorReason::SecretUnknown) =>
             {
                 Some(with_jitter(interval, random_fraction()))
             }

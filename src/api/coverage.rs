@@ -6,6 +6,7 @@ use muster_log::{ReceiverRecord, Severity};
 use muster_proto::v1::{Effect, EffectKind};
 use muster_state::State;
 use muster_state::fleet::Cluster;
+use muster_state::fleet::silence::Silence;
 use muster_state::management::policies::Policy;
 use muster_state::notifications::{Route, name_of};
 use muster_state::selector::dropped_terms;
@@ -110,12 +111,46 @@ fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {
     let unknown =
         ClusterChoice::of(selector).ids.into_iter().filter(|id| state.fleet().get(id).is_none());
     let sentence = |id: String| {
-        let known = clusters(state).map(|(id, _)| id).take(SIMILAR_CANDIDATES_MAX);
-        let similar = closest(&id, known.filter(|it| it.len() <= SIMILAR_ID_BYTES_MAX));
-        let similar = similar.map_or_default(|it| format!("; the closest ID is {it:?}"));
+        let similar = similar_id(state, &id);
         format!("{subject} names the cluster {id:?}, which is not registered{similar}")
     };
     unknown.take(UNKNOWN_IDS_MAX).map(sentence).collect()
+}
+
+/// A sentence if no cluster has this ID.
+pub(crate) fn unknown_id(state: &State, id: &str) -> Option<String> {
+    let is_unknown = state.fleet().get(id).is_none();
+    is_unknown.then(|| format!("no cluster is registered as {id:?}{}", similar_id(state, id)))
+}
+
+fn similar_id(state: &State, id: &str) -> String {
+    let known = clusters(state).map(|(id, _)| id).take(SIMILAR_CANDIDATES_MAX);
+    let similar = closest(id, known.filter(|it| it.len() <= SIMILAR_ID_BYTES_MAX));
+    similar.map_or_default(|it| format!("; the closest ID is {it:?}"))
+}
+
+/// Names the policies and silences of files that a command changes.
+pub(crate) fn changed_declarations(before: &State, after: &State) -> Vec<String> {
+    let policies = before.management().policies().iter().map(|it| &it.definition).filter(|old| {
+        let new = after.management().policies().get(&old.name);
+        old.is_declared && new.is_none_or(|new| new.definition != **old)
+    });
+    let silences =
+        before.monitoring().planned_silences().iter().map(|it| &it.silence).filter(|old| {
+            let new = after.monitoring().planned_silences().get(&old.name);
+            // The end of one occurrence leaves the schedule as it is.
+            let is_kept = |new: &Silence| {
+                new == *old || (new.recurs() && new.is_waiting() != old.is_waiting())
+            };
+            old.is_declared && !new.is_some_and(|new| is_kept(&new.silence))
+        });
+    let changed =
+        policies.map(|it| ("policy", &it.name)).chain(silences.map(|it| ("silence", &it.name)));
+    changed
+        .map(|(kind, name)| {
+            format!("a file declares the {kind} {name}, so the next muster apply restores it")
+        })
+        .collect()
 }
 
 pub(crate) fn all_gaps(state: &State) -> impl Iterator<Item = String> {

@@ -3,15 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::Caller;
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Caller, Internal, Rejection};
 use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_replica::{Call, CallError};
+use muster_state::access::AccessRule;
 use muster_state::auth::bindings::Resource;
 use muster_state::command::ReplicatedCommand;
 use muster_state::{LogTime, State, rpcs};
 use tonic::Status;
 
-use crate::coverage::warnings_of_change;
+use crate::coverage::{changed_declarations, warnings_of_change};
 use crate::effects::{Comparison, named};
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
@@ -28,6 +31,15 @@ pub(crate) struct DryRun<'a> {
     /// They become a part of the effects.
     pub(crate) warnings: Vec<String>,
     caller: Caller,
+    /// For the files of `muster apply`: the commands so far, which the server executes in its own name.
+    of_files: Option<Vec<Kind>>,
+}
+
+/// A point to which a dry run of files can return.
+pub(crate) struct Checkpoint {
+    state: State,
+    commands: usize,
+    warnings: usize,
 }
 
 impl RequestAdmission {
@@ -48,6 +60,7 @@ impl RequestAdmission {
                 before: &before,
                 warnings: Vec::new(),
                 caller,
+                of_files: None,
             };
             let result = work(&mut run)?;
             server.check_owners(&votes, &before, &run.after)?;
@@ -59,19 +72,64 @@ impl RequestAdmission {
 
 impl DryRun<'_> {
     pub(crate) fn execute(&mut self, command: impl ReplicatedCommand) -> Result<(), Status> {
-        Ok(self.after.rehearse(&self.caller, command.into()).map_err(CallError::Rejected)?)
+        let kind = command.into();
+        let Some(commands) = &mut self.of_files else {
+            return Ok(self.after.rehearse(&self.caller, kind).map_err(CallError::Rejected)?);
+        };
+        let server = Caller { who: Some(Who::Internal(Internal::AuthServer.into())) };
+        self.after.rehearse(&server, kind.clone()).map_err(CallError::Rejected)?;
+        commands.push(kind);
+        Ok(())
+    }
+
+    /// From now on, commands are recorded and not authorized. The planner must do that.
+    pub(crate) fn plan_files(&mut self) {
+        self.of_files = Some(Vec::new());
+    }
+
+    pub(crate) fn executed(&self) -> &[Kind] {
+        self.of_files.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        let state = self.after.clone();
+        Checkpoint { state, commands: self.executed().len(), warnings: self.warnings.len() }
+    }
+
+    pub(crate) fn return_to(&mut self, checkpoint: Checkpoint) {
+        self.after = checkpoint.state;
+        self.warnings.truncate(checkpoint.warnings);
+        if let Some(commands) = &mut self.of_files {
+            commands.truncate(checkpoint.commands);
+        }
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// None without auth.
+    pub(crate) fn caller_subject(&self) -> Option<&str> {
+        Some(&self.before.authenticate(Some(&self.caller), self.now).ok()?.subject)
+    }
+
+    pub(crate) fn check_access(&self, rule: AccessRule) -> Result<(), Rejection> {
+        self.before.check_access(Some(&self.caller), rule, self.now)
     }
 
     /// The caller's name, as the author of a silence.
     pub(crate) fn author(&self) -> Result<String, Status> {
-        let name = self.before.caller_name(&self.caller, rpcs::FLEET_SET_SILENCE.access);
-        Ok(name.map_err(CallError::Rejected)?)
+        let is_checked_later = self.of_files.is_some();
+        let rule = if is_checked_later {
+            AccessRule::TokenIfAuthOn
+        } else {
+            rpcs::FLEET_SET_SILENCE.access
+        };
+        Ok(self.before.caller_name(&self.caller, rule).map_err(CallError::Rejected)?)
     }
 
     pub(crate) fn may_call(&self, path: &str) -> bool {
-        rpcs::find(path).is_some_and(|rpc| {
-            self.before.check_access(Some(&self.caller), rpc.access, self.now).is_ok()
-        })
+        rpcs::find(path).is_some_and(|rpc| self.check_access(rpc.access).is_ok())
     }
 
     pub(crate) fn effects(&self) -> Effects {
@@ -94,6 +152,9 @@ impl DryRun<'_> {
 
         effects.warnings.extend(warnings_of_change(self.before, &self.after, &effects.effects));
         effects.warnings.extend_from_slice(&self.warnings);
+        if self.of_files.is_none() {
+            effects.warnings.extend(changed_declarations(self.before, &self.after));
+        }
         let mut seen = BTreeSet::new();
         effects.warnings.retain(|text| seen.insert(text.clone()));
         effects.warnings.truncate(WARNINGS_MAX);
@@ -101,7 +162,7 @@ impl DryRun<'_> {
     }
 
     fn ended_own_roles(&self) -> Option<Effect> {
-        let caller = &self.before.authenticate(Some(&self.caller), self.now).ok()?.subject;
+        let caller = self.caller_subject()?;
         let roles_in = |state: &State| -> BTreeSet<&str> {
             state.auth().roles_on(&Resource::Cluster, caller).iter().map(|role| role.name).collect()
         };

@@ -7,6 +7,7 @@ mod doctor;
 mod dry_run;
 mod effects;
 mod finalization;
+mod guards;
 mod middleware;
 mod owners;
 mod principals;

@@ -88,7 +88,7 @@ impl OidcDocument {
         if text.trim().is_empty() {
             return Err("it is empty".to_owned());
         }
-        let options = serde_saphyr::options! { with_snippet: false, coerce_quoted_scalars: true };
+        let options = serde_saphyr::options! { with_snippet: false, reject_unsupported_tags: true, coerce_quoted_scalars: true };
         serde_saphyr::from_str_with_options(text, options)
             .map_err(|error| parse_error::yaml(&error))
     }

@@ -136,7 +136,7 @@ pub fn read(text: &str) -> Result<Value, String> {
     }
     // A password may be `y` or `no`, which YAML 1.1 reads as booleans.
     yaml::read(text, Booleans::Strict, &|path, _| is_text_field(path))
-        .map_err(|error| parse_error::yaml(&error))
+        .map_err(|error| error.to_string())
 }
 
 /// Whether these keys lead to a text in a document of the identity provider or of auth.

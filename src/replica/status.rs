@@ -390,6 +390,9 @@ fn rejection_status(rejection: &Rejection) -> Status {
         RejectionKind::TokenRevoked => {
             status = ErrorReason::TokenRevoked.attach_to(status);
         }
+        RejectionKind::IdOrSecretInvalid => {
+            status = ErrorReason::SecretUnknown.attach_to(status);
+        }
         RejectionKind::UserLocked => {
             status = ErrorReason::UserLocked.attach_to(status);
         }

@@ -236,6 +236,8 @@ pub enum Feature {
     ListedUnknownClusters,
     /// Users have the clusters at which they have signed in, and only those get their groups.
     ClusterLogins,
+    /// One log entry can make all changes of `muster apply`.
+    AtomicChanges,
 }
 
 impl Feature {
@@ -325,7 +327,10 @@ impl Feature {
             | Self::PlainRecords
             | Self::CountedQuota
             | Self::AuditBlocks => 12,
-            Self::OwnRows | Self::ListedUnknownClusters | Self::ClusterLogins => 13,
+            Self::OwnRows
+            | Self::ListedUnknownClusters
+            | Self::ClusterLogins
+            | Self::AtomicChanges => 13,
         }
     }
 }

@@ -25,6 +25,7 @@ pub mod access;
 pub mod audit;
 pub mod auth;
 pub mod carry_over;
+mod changes;
 mod clock_reset;
 pub mod command;
 mod comparison;
@@ -164,6 +165,13 @@ impl State {
         self.release_compared_state();
         self.fleet.start_entry(index);
         let at = self.entry();
+        let outcome = self.execute_audited(command);
+        self.audit.flush_ended_window(at);
+        Reply { kind: Some(outcome.unwrap_or_else(reply::Kind::Rejected)) }
+    }
+
+    fn execute_audited(&mut self, command: &Command) -> Result<reply::Kind, Rejection> {
+        let at = self.entry();
 
         // The audit record is prepared first, because the command may revoke the caller's token.
         let event = audit::command_records::record_of(self, command);
@@ -183,13 +191,7 @@ impl State {
             };
             self.record_audit_event(at, event, policy, command, &outcome);
         }
-        self.audit.flush_ended_window(at);
-
-        let kind = match outcome {
-            Ok(CommandOutcome::Executed(kind) | CommandOutcome::Repeated(kind)) => kind,
-            Err(rejection) => reply::Kind::Rejected(rejection),
-        };
-        Reply { kind: Some(kind) }
+        outcome.map(|(CommandOutcome::Executed(kind) | CommandOutcome::Repeated(kind))| kind)
     }
 
     /// A copy of the state shows whether the command has changed anything. It is made only if

@@ -6,14 +6,14 @@
 
 use muster_log::{
     AcknowledgeIncidents, ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster,
-    AnnounceCa, ChangeSilences, ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore,
-    CreateClient, CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise,
-    DeclareOutage, DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens,
-    DeleteIdentity, EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise,
-    IssueRobotToken, LockUser, ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RefreshAccess,
-    RemoveAccessPolicy, RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, ResetTotp,
-    RestoreToken, RetryDeliveries, RevokeEnrollmentToken, RevokeToken, RevokeTokensOf,
-    RotateRootToken, SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver,
+    AnnounceCa, ApplyChanges, ChangeSilences, ConfigureAuth, ConfigureIdentity, ConfirmPolicies,
+    ConfirmRestore, CreateClient, CreateConnector, CreateEnrollmentToken, DeactivateAuth,
+    DeactivateEnterprise, DeclareOutage, DeleteClient, DeleteCluster, DeleteConnector,
+    DeleteExpiredTokens, DeleteIdentity, EndMaintenance, EndSessions, EnrollCluster,
+    HeartbeatEnterprise, IssueRobotToken, LockUser, ModifyMembers, ModifyRoleBinding,
+    RecordHeartbeats, RefreshAccess, RemoveAccessPolicy, RemoveLicenseAndClusters, RemoveReceiver,
+    RequestRotation, ResetTotp, RestoreToken, RetryDeliveries, RevokeEnrollmentToken, RevokeToken,
+    RevokeTokensOf, RotateRootToken, SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver,
     StartMaintenance, SubmitSecrets, UnlockPassword, UnlockUser, UpdateClient, UpdateCluster,
     UpdateConnector,
 };
@@ -87,7 +87,7 @@ pub enum RateClass {
 pub const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
 
 /// For reading who has access: roles in clusters, users and directories.
-const ACCESS_READ: AccessRule = RefreshAccess::ACCESS;
+pub const ACCESS_READ: AccessRule = RefreshAccess::ACCESS;
 /// For the sessions and tokens of other people. Everybody may list and end their own sessions.
 pub const OTHERS_SESSIONS: AccessRule = EndSessions::ACCESS;
 /// For reading the state of replicas.
@@ -100,6 +100,8 @@ const SMALL: usize = limits::REQUEST_BYTES_MAX;
 const USUAL: usize = 256 << 10;
 /// Fits two changes of each policy, and the changes of some clusters.
 const POLICIES: usize = USUAL + 2 * limits::POLICIES_MAX * limits::POLICY_BYTES_MAX;
+/// Fits the files of `muster apply`.
+pub const FILES: usize = 16 << 20;
 /// Fits the maximum number of member names, each with its length prefix.
 const NAMES: usize = SMALL + limits::MEMBERS_PER_COMMAND_MAX * (limits::PRINCIPAL_BYTES_MAX + 4);
 
@@ -234,6 +236,7 @@ rpcs! {
     INCIDENT_DESCRIBE = rpc("/muster.v1.Incident/Describe", FLEET_READ, Denials, USUAL, General);
     INCIDENT_LIST = rpc("/muster.v1.Incident/List", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_ANNOUNCE_CA = rpc("/muster.v1.Management/AnnounceCa", AnnounceCa::ACCESS, Always("change", "the CA that is announced to agents"), USUAL, General);
+    MANAGEMENT_APPLY_CONFIGURATION = rpc("/muster.v1.Management/ApplyConfiguration", ApplyChanges::ACCESS, Always("apply", "{} from files"), FILES, General);
     MANAGEMENT_CONFIRM_POLICIES = rpc("/muster.v1.Management/ConfirmPolicies", ConfirmPolicies::ACCESS, Always("confirm", "the restored policies"), USUAL, General);
     MANAGEMENT_CREATE_ENROLLMENT_TOKEN = rpc("/muster.v1.Management/CreateEnrollmentToken", CreateEnrollmentToken::ACCESS, Always("create", "the enrollment token {}"), USUAL, General);
     MANAGEMENT_DECIDE_REMOVALS = rpc("/muster.v1.Management/DecideRemovals", LockUser::ACCESS, Always("review", "the paused removals of {}"), USUAL, General);
@@ -241,6 +244,7 @@ rpcs! {
     MANAGEMENT_DESCRIBE_LOCK = rpc("/muster.v1.Management/DescribeLock", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_DESCRIBE_USER = rpc("/muster.v1.Management/DescribeUser", ACCESS_READ, Denials, USUAL, General);
     MANAGEMENT_ENROLL = rpc("/muster.v1.Management/Enroll", EnrollCluster::ACCESS, Always("enroll", "the cluster {}"), SMALL, General);
+    MANAGEMENT_EXPORT_CONFIGURATION = rpc("/muster.v1.Management/ExportConfiguration", TokenIfAuthOn, Denials, USUAL, General);
     MANAGEMENT_FORGET_USERS = rpc("/muster.v1.Management/ForgetUsers", LockUser::ACCESS, Always("delete", "the {}"), USUAL, General);
     MANAGEMENT_GET_ACCESS = rpc("/muster.v1.Management/GetAccess", FLEET_READ, Denials, USUAL, General);
     MANAGEMENT_GET_LICENSE_DELIVERY = rpc("/muster.v1.Management/GetLicenseDelivery", FLEET_READ, Denials, USUAL, General);
@@ -254,7 +258,8 @@ rpcs! {
     MANAGEMENT_LIST_TOKENS = rpc("/muster.v1.Management/ListTokens", OTHERS_SESSIONS, Denials, USUAL, General);
     MANAGEMENT_LIST_USERS = rpc("/muster.v1.Management/ListUsers", ACCESS_READ, Denials, USUAL, General);
     MANAGEMENT_LOCK_USER = rpc("/muster.v1.Management/LockUser", LockUser::ACCESS, Always("lock", "{}"), USUAL, General);
-    MANAGEMENT_PLAN = rpc("/muster.v1.Management/Plan", SetClusterAttributes::ACCESS, Denials, POLICIES, General);
+    MANAGEMENT_PLAN = rpc("/muster.v1.Management/Plan", TokenIfAuthOn, Denials, POLICIES, General);
+    MANAGEMENT_PLAN_CONFIGURATION = rpc("/muster.v1.Management/PlanConfiguration", TokenIfAuthOn, Always("check", "the secrets of the configuration"), FILES, General);
     MANAGEMENT_REFRESH_ACCESS = rpc("/muster.v1.Management/RefreshAccess", RefreshAccess::ACCESS, Always("refresh", "the access report of {}"), USUAL, General);
     MANAGEMENT_RELEASE_FROM_LOCK = rpc("/muster.v1.Management/ReleaseFromLock", LockUser::ACCESS, Always("release", "the locked address {}"), USUAL, General);
     MANAGEMENT_REMOVE_POLICY = rpc("/muster.v1.Management/RemovePolicy", RemoveAccessPolicy::ACCESS, Always("delete", "the policy {}"), USUAL, General);

@@ -17,9 +17,6 @@ pub struct EffectSum {
     effects: BTreeMap<(i32, Vec<String>), Effect>,
     bytes: usize,
     is_incomplete: bool,
-    /// The digests of the parts, one after the other.
-    digest: Vec<u8>,
-    warnings: Vec<String>,
 }
 
 impl EffectSum {
@@ -46,23 +43,11 @@ impl EffectSum {
         }
     }
 
-    pub fn add_all(&mut self, effects: Effects) {
-        self.is_incomplete |= effects.incomplete;
-        self.digest.extend(effects.digest);
-        for warning in effects.warnings {
-            if !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
-        }
-        effects.effects.into_iter().for_each(|effect| self.add(effect));
-    }
-
     pub fn into_effects(self) -> Effects {
         Effects {
             effects: self.effects.into_values().collect(),
             incomplete: self.is_incomplete,
-            digest: self.digest,
-            warnings: self.warnings,
+            ..Effects::default()
         }
     }
 }
@@ -137,6 +122,10 @@ fn line(effect: &Effect) -> String {
              grant remains; the agent has not reported whether one exists in"),
         EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
         EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),
+        EffectKind::ClientLoginsEnd if effect.clusters == 0 => return format!("Logins at Muster fail, because they need the client {name} as it is"),
+        EffectKind::ClientLoginsEnd => format!("Logins fail, because they need the client {name} as it is, in"),
+        EffectKind::ConnectorLoginsEnd => return format!("Users without another account than at the connector {name} lose their access, such as {principals}"),
+        EffectKind::LastAdministratorEnds => return format!("No person can administer Muster any more, as {principals} could"),
         EffectKind::Unspecified => format!("{name} affects"),
     };
     let clusters = clusters_text(effect.clusters, &effect.ids, 0);

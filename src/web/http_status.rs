@@ -59,6 +59,7 @@ fn classify(status: &Status) -> (StatusCode, &'static str) {
         // The JSON API names these by their code or their rejection.
         ErrorReason::AuthInactive
         | ErrorReason::IncidentResolved
+        | ErrorReason::SecretUnknown
         | ErrorReason::TokenRevoked
         | ErrorReason::UserLocked => {
             return by_code;

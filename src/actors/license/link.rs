@@ -13,6 +13,7 @@ use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_base::net::address::Address;
 use muster_base::net::dial;
 use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::secrets::data_key::{DataKey, EncryptionError};
 use muster_log::{
     ActivateEnterprise, Beat, HeartbeatEnterprise, Internal, JoinLicenseServer,
@@ -305,7 +306,7 @@ fn heartbeat_error(id: &str, status: &Status) -> CallError {
         let rejection: Rejection = rejection::with_subject(RejectionKind::RegistrationEnded, id);
         return CallError::Rejected(rejection);
     }
-    if status.message().contains("with this secret") {
+    if ErrorReason::of(status) == Some(ErrorReason::SecretUnknown) {
         return CallError::Rejected(rejection::with_subject(RejectionKind::IdOrSecretInvalid, id));
     }
     CallError::LicenseServer(format!("status {:?}", status.code()))

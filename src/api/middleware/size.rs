@@ -38,6 +38,10 @@ pub(crate) async fn limit_for_caller(
             authorize(&server.reader.read_linearizable(Instant::now() + READ_TIMEOUT).await?);
     }
     match principal.map_err(CallError::Rejected)? {
+        // Files cannot be divided, and the limit for all bodies together still holds.
+        Principal::Unauthenticated if rpc.bytes_max == muster_state::rpcs::FILES => {
+            Ok(rpc.bytes_max)
+        }
         Principal::Unauthenticated => Err(too_large(REQUEST_BYTES_MAX)),
         Principal::TokenOwner(_) | Principal::Internal(_) => Ok(rpc.bytes_max),
     }

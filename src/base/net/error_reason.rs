@@ -16,13 +16,14 @@ pub enum ErrorReason {
     NotFound,
     RequestTooLarge,
     ResponseTooLarge,
+    SecretUnknown,
     TokenRevoked,
     TokenTaken,
     UserLocked,
 }
 
 impl ErrorReason {
-    const ALL: [ErrorReason; 11] = [
+    const ALL: [ErrorReason; 12] = [
         ErrorReason::AuthInactive,
         ErrorReason::DiskFull,
         ErrorReason::IncidentResolved,
@@ -31,6 +32,7 @@ impl ErrorReason {
         ErrorReason::NotFound,
         ErrorReason::RequestTooLarge,
         ErrorReason::ResponseTooLarge,
+        ErrorReason::SecretUnknown,
         ErrorReason::TokenRevoked,
         ErrorReason::TokenTaken,
         ErrorReason::UserLocked,
@@ -46,6 +48,7 @@ impl ErrorReason {
             ErrorReason::NotFound => "NOT_FOUND",
             ErrorReason::RequestTooLarge => "REQUEST_TOO_LARGE",
             ErrorReason::ResponseTooLarge => "RESPONSE_TOO_LARGE",
+            ErrorReason::SecretUnknown => "SECRET_UNKNOWN",
             ErrorReason::TokenRevoked => "TOKEN_REVOKED",
             ErrorReason::TokenTaken => "TOKEN_TAKEN",
             ErrorReason::UserLocked => "USER_LOCKED",

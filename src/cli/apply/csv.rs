@@ -4,12 +4,11 @@ use std::rc::Rc;
 
 use csv::ReaderBuilder;
 use muster_views::cluster_csv::{REPORTED_COLUMN, column_names};
+use muster_views::configuration::{Cluster, Duration, EntryProblem, Kind as _};
 use muster_views::label;
 
 use super::document::Document;
-use super::duration::Duration;
-use super::kinds::{Cluster, Kind as _};
-use super::problem::{EntryProblem, Problems, Source, SourceLocation};
+use super::problem::{Problems, Source, SourceLocation};
 use crate::output;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";

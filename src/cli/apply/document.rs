@@ -3,13 +3,19 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, btree_map};
 
+use muster_proto::v1::{
+    Configuration, ConfigurationSecret, ConfigurationSection, EntryRemark, ReportedAttribute,
+};
 use muster_text::escape::escape_line;
+use muster_views::configuration::{
+    Client, Cluster, Connector, EntryProblem, Kind, Maintenance, Policy, Receiver, RoleBinding,
+};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::kinds::{Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding};
-use super::problem::{EntryProblem, Problems, SourceLocation};
+use super::problem::{Problems, SourceLocation};
+use super::secret::references;
 
 /// Tells editors where the schema of a JSON file is.
 pub(super) const SCHEMA_KEY: &str = "$schema";
@@ -36,13 +42,50 @@ pub(super) struct Document {
 
 impl Document {
     pub(super) fn is_empty(&self) -> bool {
-        self.clusters.is_none()
-            && self.policies.is_none()
-            && self.receivers.is_none()
-            && self.maintenance.is_none()
-            && self.role_bindings.is_none()
-            && self.connectors.is_none()
-            && self.clients.is_none()
+        self.sections().next().is_none()
+    }
+
+    fn sections(&self) -> impl Iterator<Item = &dyn AnySection> {
+        fn any<K: Kind>(section: Option<&Section<K>>) -> Option<&dyn AnySection> {
+            Some(section?)
+        }
+        let sections = [
+            any(self.clusters.as_ref()),
+            any(self.policies.as_ref()),
+            any(self.receivers.as_ref()),
+            any(self.maintenance.as_ref()),
+            any(self.role_bindings.as_ref()),
+            any(self.connectors.as_ref()),
+            any(self.clients.as_ref()),
+        ];
+        sections.into_iter().flatten()
+    }
+
+    /// Reads the secrets that the entries refer to.
+    pub(super) fn to_message(&self) -> Configuration {
+        let mut message = Configuration::default();
+        self.sections().for_each(|section| section.add_to(&mut message));
+        for (id, (cluster, _)) in self.clusters.iter().flat_map(|section| &section.0) {
+            let attribute =
+                |key: &String| ReportedAttribute { cluster: id.clone(), key: key.clone() };
+            message.reported.extend(cluster.reported.iter().map(attribute));
+        }
+        message
+    }
+
+    /// The server's problems, at their places in the files.
+    pub(super) fn locate(&self, remarks: &[EntryRemark]) -> Problems {
+        let mut problems = Problems::default();
+        for EntryRemark { kind, name, field, text } in remarks {
+            if let Some(location) = self.sections().find_map(|it| it.location(kind, name)) {
+                problems.add_at(
+                    location,
+                    &format!("{kind} {name}"),
+                    &EntryProblem::new(field, text),
+                );
+            }
+        }
+        problems
     }
 
     /// In the draft that editors support best.
@@ -84,6 +127,38 @@ impl<K: Kind> Section<K> {
             }
         };
         problems.add_at(&location, &K::title(name), &EntryProblem::new("", problem));
+    }
+}
+
+trait AnySection {
+    fn add_to(&self, message: &mut Configuration);
+
+    fn location(&self, kind: &str, name: &str) -> Option<&SourceLocation>;
+}
+
+impl<K: Kind> AnySection for Section<K> {
+    fn add_to(&self, message: &mut Configuration) {
+        let mut entries = serde_json::Map::new();
+        for (name, (entry, location)) in &self.0 {
+            let value = json!(entry);
+            for secret in if K::HAS_SECRETS { references(&value) } else { Vec::new() } {
+                let read = location.directory().read(&secret);
+                message.secrets.push(ConfigurationSecret {
+                    section: K::SECTION.to_owned(),
+                    name: name.clone(),
+                    reference: secret.reference().unwrap_or_default(),
+                    error: read.clone().err().unwrap_or_default(),
+                    value: read.unwrap_or_default(),
+                });
+            }
+            entries.insert(name.clone(), value);
+        }
+        let json = Value::Object(entries).to_string();
+        message.sections.push(ConfigurationSection { name: K::SECTION.to_owned(), json });
+    }
+
+    fn location(&self, kind: &str, name: &str) -> Option<&SourceLocation> {
+        self.0.get(name).filter(|_| kind == K::NOUN).map(|(_, location)| location)
     }
 }
 

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use muster_proto::v1::{ConfigurationSection, ExportConfigurationRequest};
+use muster_views::configuration::{
+    Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding, SECTIONS,
+};
 use tonic::Code;
 
 use super::document::Document;
-use super::kinds::{
-    Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding, SECTIONS,
-    read_failure,
-};
-use crate::client::connect::{Invocation, Server};
-use crate::client::failures::is_auth_inactive;
+use super::failure;
+use crate::client::connect::Invocation;
 use crate::client::remote::Connection;
 use crate::output::{self, Exit, Failure};
 
@@ -43,15 +43,28 @@ pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Resu
         return output::data(&Document::schema());
     }
     let server = command.connection.connect(invocation).await?;
+    let request = ExportConfigurationRequest { sections: command.sections.clone() };
+    let response = server.call(server.management().export_configuration(request)).await;
+    let all = response
+        .map_err(|status| {
+            let failure = failure(&server, "cannot get the configuration of", &status);
+            if status.code() == Code::PermissionDenied {
+                return failure
+                    .hint("name only the sections that you can read: muster export SECTION...");
+            }
+            failure
+        })?
+        .sections;
+
     // Nothing is printed before all is read: `--prune` would delete what a partial file lacks.
     let sections = [
-        command.section::<Cluster>(&server).await?,
-        command.section::<Policy>(&server).await?,
-        command.section::<Receiver>(&server).await?,
-        command.section::<Maintenance>(&server).await?,
-        command.section::<RoleBinding>(&server).await?,
-        command.section::<Connector>(&server).await?,
-        command.section::<Client>(&server).await?,
+        command.section::<Cluster>(&all)?,
+        command.section::<Policy>(&all)?,
+        command.section::<Receiver>(&all)?,
+        command.section::<Maintenance>(&all)?,
+        command.section::<RoleBinding>(&all)?,
+        command.section::<Connector>(&all)?,
+        command.section::<Client>(&all)?,
     ];
     if command.output == Format::Json {
         let members: Vec<String> = sections.into_iter().filter(|it| !it.is_empty()).collect();
@@ -61,43 +74,32 @@ pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Resu
 }
 
 impl ExportArgs {
-    async fn section<K: Kind>(&self, server: &Server) -> Result<String, Failure> {
-        let is_named = self.sections.iter().any(|section| section == K::SECTION);
-        if !is_named && !self.sections.is_empty() {
+    fn section<K: Kind>(&self, all: &[ConfigurationSection]) -> Result<String, Failure> {
+        let Some(section) = all.iter().find(|it| it.name == K::SECTION) else {
             return Ok(String::new());
-        }
-
-        let all = match Box::pin(K::list(server)).await {
-            Ok(all) => all,
-            // Without auth, the server cannot have such entries.
-            Err(status) if !is_named && is_auth_inactive(&status) => return Ok(String::new()),
-            Err(status)
-                if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
-            {
-                let hint = "name only the sections that you can read: muster export SECTION...";
-                return Err(read_failure::<K>(server, &status).hint(hint));
-            }
-            Err(status) => return Err(read_failure::<K>(server, &status)),
         };
-
-        let entries = all.iter().map(|(name, stored)| (name, K::exported(stored)));
-        let entries: Vec<(&String, K)> = entries.filter(|(_, entry)| !entry.is_blank()).collect();
+        let entries: BTreeMap<String, K> =
+            serde_json::from_str(&section.json).map_err(|error| {
+                Failure::new(format!("cannot read the section {}", K::SECTION))
+                    .caused_by(&error)
+                    .hint("use a newer release of muster")
+            })?;
         match self.output {
-            Format::Json => json_member(entries),
-            Format::Yaml => yaml_section(entries),
+            Format::Json => json_member(&entries),
+            Format::Yaml => yaml_section(&entries),
         }
     }
 }
 
 /// A section as a member of the exported JSON object.
-fn json_member<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> {
-    let json = serde_json::to_string_pretty(&BTreeMap::from_iter(entries)).map_err(|error| {
+fn json_member<K: Kind>(entries: &BTreeMap<String, K>) -> Result<String, Failure> {
+    let json = serde_json::to_string_pretty(entries).map_err(|error| {
         Failure::new("cannot format the output as JSON").caused_by(&error).exit(Exit::Internal)
     })?;
     Ok(format!("\"{}\": {json}", K::SECTION))
 }
 
-fn yaml_section<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> {
+fn yaml_section<K: Kind>(entries: &BTreeMap<String, K>) -> Result<String, Failure> {
     if entries.is_empty() {
         return Ok(format!("{}: {{}}\n", K::SECTION));
     }
@@ -107,7 +109,7 @@ fn yaml_section<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> 
         // Long lines are not folded.
         folded_wrap_chars: usize::MAX,
     };
-    let section = BTreeMap::from([(K::SECTION, BTreeMap::from_iter(entries))]);
+    let section = BTreeMap::from([(K::SECTION, entries)]);
     serde_saphyr::to_string_with_options(&section, options).map_err(|error| {
         Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
     })

@@ -1,48 +1,41 @@
-//! `muster apply`, `diff` and `export`: the configuration of a server as files.
-//!
-//! ```text
-//! files ──► yaml, csv ──► document ──► plan ──► request ──► server
-//!                                       ▲
-//!                       kinds: what the server has, and how each kind is compared
-//! ```
+//! `muster apply`, `diff` and `export`: the configuration of a server as files. The command line reads the
+//! files and their secrets into a document, and prints the plan that the server makes of it.
 
 mod csv;
 mod document;
-mod dry_run;
-mod duration;
 mod export;
 mod files;
-mod kinds;
-mod narrowing;
-mod plan;
 mod problem;
 mod report;
-mod request;
-mod restore;
 mod secret;
 mod yaml;
-mod yaml_tree;
 
 use std::path::PathBuf;
 
 use clap::Args;
-use muster_proto::v1::EffectKind;
+use muster_base::calendar::{TimeInput, Zone};
+use muster_proto::v1::{
+    ApplyConfigurationRequest, ChangeAction, Configuration, ConfigurationPlan, EffectKind,
+    PlanConfigurationRequest,
+};
+use muster_views::configuration::{Kind as _, Policy};
+use tonic::{Code, Status};
 
 use self::document::{Document, Section};
 pub(crate) use self::export::{ExportArgs, export};
 use self::files::Depth;
-use self::plan::{Action, Plan};
 use crate::arguments::confirm;
+use crate::arguments::times::end_text;
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Format, Remote};
+use crate::client::remote::{Format, Remote, request_failure};
 use crate::cluster::side_effects::ExplicitChanges;
+use crate::environment::Environment;
 use crate::output::{self, Exit, Failure};
 
 /// Update the server's configuration to match the given files.
 ///
-/// All files are checked before anything changes, and the plan is printed first. After a failure
-/// or an interruption, repeat the command. An entry for an unknown cluster is skipped, and the exit
-/// code is then 7.
+/// The server makes all changes or none, and only if its plan is still the printed one. An entry
+/// for an unknown cluster is skipped, and the exit code is then 7.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
@@ -57,7 +50,8 @@ pub(crate) struct ApplyArgs {
 
 /// Print what `muster apply` would change.
 ///
-/// The exit code is 0 without differences, 1 with differences, and 2 after an error.
+/// The exit code is 0 without differences, 1 with differences, and 2 after an error. The role
+/// accessViewer suffices for a preview, which needs no secrets and does not compare them.
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
     #[command(flatten)]
@@ -73,41 +67,83 @@ struct Input {
     /// Also read the subdirectories.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Also delete what the files do not list, in the sections that they have. Clusters, your own
-    /// access, clients that logins need, and temporary entries from outside the files are never deleted.
+    /// Also delete what the files do not list, in the sections that they have. Clusters, clients
+    /// that logins need, and temporary entries from outside the files are never deleted.
     #[arg(long)]
     prune: bool,
-    /// Accept new principals that are evidently mistakes, such as a known address in another case.
+    /// Accept new principals that are evidently mistakes, such as a known address in another case,
+    /// a plan that locks out you or the last administrator, and the replacement of a colleague's silence.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     remote: Remote,
 }
 
+/// The server's plan for the files.
+struct Planned {
+    server: Server,
+    document: Document,
+    configuration: Configuration,
+    plan: ConfigurationPlan,
+}
+
 impl Input {
-    async fn plan(&self, invocation: &Invocation) -> Result<(Server, Document, Plan), Failure> {
+    /// Prints the plan, and fails if the server would refuse it.
+    async fn plan(&self, invocation: &Invocation, preview: bool) -> Result<Planned, Failure> {
         let depth = if self.recursive { Depth::Recursive } else { Depth::TopLevel };
         let document = files::read(&self.file, depth)?;
         if self.prune && !self.recursive {
             files::require_no_unread_files(&self.file)?;
         }
+        let configuration =
+            Configuration { prune: self.prune, force: self.force, ..document.to_message() };
 
         let server = self.remote.connect_for_plan(invocation).await?;
-        let plan = Box::pin(Plan::new(&server, &document, self.prune, self.force)).await?;
-        Ok((server, document, plan))
-    }
+        let request =
+            PlanConfigurationRequest { configuration: Some(configuration.clone()), preview };
+        let plan = Box::pin(server.call(server.management().plan_configuration(request))).await;
+        let mut plan = plan.map_err(|it| failure(&server, "cannot check the changes at", &it))?;
+        document.locate(&plan.problems).into_result()?;
+        add_local_ends(&document, &mut plan);
 
-    fn print(&self, plan: &Plan) -> Result<(), Failure> {
-        for warning in &plan.effects.warnings {
+        for warning in plan.effects.iter().flat_map(|effects| &effects.warnings) {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
-        self.remote.output.print(|| report::text(plan), || report::json(plan))
+        self.remote.output.print(|| report::text(&plan), || report::json(&plan))?;
+        if !plan.refusals.is_empty() {
+            let failure =
+                Failure::new("this plan is refused, nothing was changed").exit(Exit::Usage);
+            return Err(plan.refusals.iter().fold(failure, Failure::cause));
+        }
+        Ok(Planned { server, document, configuration, plan })
+    }
+}
+
+fn failure(server: &Server, what: &str, status: &Status) -> Failure {
+    if status.code() == Code::Unimplemented {
+        return Failure::new("apply, diff and export need a server of version 0.13.0 or later")
+            .hint("upgrade all replicas first, or use the command line of the server's version");
+    }
+    request_failure(server, what, status)
+}
+
+/// Says when a policy ends in the time zone of this machine.
+fn add_local_ends(document: &Document, plan: &mut ConfigurationPlan) {
+    let zone = Environment::from_process().time_zone().unwrap_or_default();
+    for change in plan.changes.iter_mut().filter(|change| change.kind == Policy::NOUN) {
+        if change.fields.iter().any(|it| it.field == "until")
+            && let Some((policy, _)) =
+                document.policies.as_ref().and_then(|it| it.0.get(&change.name))
+            && let Ok(end) = TimeInput::parse_fixed(&policy.until, Zone::default())
+        {
+            change.notes.push(format!("it {}", end_text(end, policy.until.parse().ok(), zone)));
+        }
     }
 }
 
 pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
-    let (server, document, mut plan) = command.input.plan(invocation).await?;
-    command.input.print(&plan)?;
+    let Planned { server, document, configuration, plan } =
+        Box::pin(command.input.plan(invocation, command.dry_run)).await?;
     if command.dry_run || plan.changes.is_empty() {
         return require_full_effect(&plan);
     }
@@ -116,12 +152,23 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
         && let Some(question) = question(&document, &plan)
     {
         confirm::repeat_if_redirected(&report::text(&plan));
-        let current =
-            Box::pin(Plan::new(&server, &document, command.input.prune, command.input.force));
-        plan = confirm::require_yes_to(question, current, |current| plan.is_same(current)).await?;
+        confirm::require_yes(question, "--yes")?;
     }
 
-    Box::pin(request::send_all(&server, &plan)).await?;
+    let request = ApplyConfigurationRequest {
+        configuration: Some(configuration),
+        digest: plan.digest.clone(),
+    };
+    let applied = Box::pin(server.call(server.management().apply_configuration(request))).await;
+    applied.map_err(|status| {
+        if status.code() == Code::Aborted {
+            return Failure::new(
+                "nothing was changed, because the plan is no longer the one shown",
+            )
+            .hint("repeat the command to see the new plan");
+        }
+        failure(&server, "cannot apply the changes at", &status)
+    })?;
     require_full_effect(&plan)?;
     match command.input.remote.output {
         Format::Table => output::data("All changes are applied.\n"),
@@ -130,7 +177,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
 }
 
 /// An unknown cluster delays no other change, such as a revocation, but a pipeline must notice it.
-fn require_full_effect(plan: &Plan) -> Result<(), Failure> {
+fn require_full_effect(plan: &ConfigurationPlan) -> Result<(), Failure> {
     if plan.shortfalls.is_empty() {
         return Ok(());
     }
@@ -140,22 +187,24 @@ fn require_full_effect(plan: &Plan) -> Result<(), Failure> {
     Err(failure.hint("correct the files, or enroll a missing cluster, and repeat the command"))
 }
 
-fn question(document: &Document, plan: &Plan) -> Option<&'static str> {
-    if plan.changes.iter().any(|change| change.action == Action::Delete || change.prunes) {
+fn question(document: &Document, plan: &ConfigurationPlan) -> Option<&'static str> {
+    if plan.changes.iter().any(|change| change.action() == ChangeAction::Delete || change.prunes) {
         return Some("--prune deletes what the files do not list, as shown");
     }
 
-    let mut attributes = plan.changes.iter().filter_map(request::attributes);
-    let mutes = attributes.any(|request| request.muted == Some(true));
-    let mut effects = plan.effects.effects.iter();
-    let starts_maintenance = effects.any(|effect| effect.kind() == EffectKind::MaintenanceBegins);
+    let effects = plan.effects.as_ref()?;
+    let mut fields = plan.changes.iter().flat_map(|change| &change.fields);
+    let mutes =
+        fields.any(|it| ["muted", "mute_reason"].contains(&it.field.as_str()) && it.to != "null");
+    let starts_maintenance =
+        effects.effects.iter().any(|it| it.kind() == EffectKind::MaintenanceBegins);
     let explicit_changes = ExplicitChanges {
         policies: names(document.policies.as_ref()),
         receivers: names(document.receivers.as_ref()),
         maintenance: names(document.maintenance.as_ref()),
         silences: mutes || starts_maintenance,
     };
-    explicit_changes.needs_answer(&plan.effects).then_some("This will make the changes shown")
+    explicit_changes.needs_answer(effects).then_some("This will make the changes shown")
 }
 
 fn names<K>(section: Option<&Section<K>>) -> Vec<String> {
@@ -165,8 +214,7 @@ fn names<K>(section: Option<&Section<K>>) -> Vec<String> {
 pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(), Failure> {
     // As in diff(1) and kubectl, the exit code 1 is no error.
     let error = |failure: Failure| failure.exit(Exit::Usage);
-    let (_, _, plan) = command.input.plan(invocation).await.map_err(error)?;
-    command.input.print(&plan).map_err(error)?;
+    let plan = Box::pin(command.input.plan(invocation, true)).await.map_err(error)?.plan;
     if plan.changes.is_empty() && plan.shortfalls.is_empty() {
         Ok(())
     } else {

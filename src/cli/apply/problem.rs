@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use muster_log::Rejection;
-use muster_replica::CallError;
 use muster_text::escape::escape_line;
-use tonic::Status;
+use muster_views::configuration::EntryProblem;
 
 use super::secret::Directory;
 use crate::output::{Exit, Failure};
@@ -47,32 +45,6 @@ impl fmt::Display for SourceLocation {
     }
 }
 
-/// Why an entry cannot be planned.
-#[derive(Debug)]
-pub(super) enum EntryProblem {
-    /// The field, which may be empty, and what is wrong with it.
-    Field(String, String),
-    Server(Box<Status>),
-}
-
-impl EntryProblem {
-    pub(super) fn new(field: &str, text: impl Into<String>) -> EntryProblem {
-        EntryProblem::Field(field.to_owned(), text.into())
-    }
-}
-
-impl From<Status> for EntryProblem {
-    fn from(status: Status) -> EntryProblem {
-        EntryProblem::Server(Box::new(status))
-    }
-}
-
-impl From<Rejection> for EntryProblem {
-    fn from(rejection: Rejection) -> EntryProblem {
-        Status::from(CallError::Rejected(rejection)).into()
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Problems(Vec<(String, u64, String)>);
 
@@ -89,13 +61,13 @@ impl Problems {
         problem: &EntryProblem,
     ) {
         let (line, text) = match problem {
-            EntryProblem::Field(field, text) if field.is_empty() => (None, text.clone()),
+            EntryProblem::Field(field, text) if field.is_empty() => {
+                (line_of_invalid_field(location, text), text.clone())
+            }
             EntryProblem::Field(field, text) => {
                 (location.fields.get(field), format!("{field}: {text}"))
             }
-            EntryProblem::Server(status) => {
-                (line_of_invalid_field(location, status.message()), status.message().to_owned())
-            }
+            EntryProblem::Server(status) => (None, status.message().to_owned()),
         };
         self.add(
             &location.source,

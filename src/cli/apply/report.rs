@@ -1,41 +1,42 @@
 //! Plans as text and as JSON.
 
+use muster_proto::v1::{ChangeAction, ConfigurationPlan, EntryChange, EntryRemark, FieldChange};
 use muster_text::escape::escape_line;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::plan::{Action, Change, FieldChange, Plan, Skipped, Undeclared};
 use crate::cluster::effects::{self, EffectJson};
 use crate::output;
 
-pub(super) fn text(plan: &Plan) -> String {
+pub(super) fn text(plan: &ConfigurationPlan) -> String {
     let mut lines = Vec::new();
     for change in &plan.changes {
-        let sign = match change.action {
-            Action::Create => '+',
-            Action::Update => '~',
-            Action::Delete => '-',
+        let sign = match change.action() {
+            ChangeAction::Create => '+',
+            ChangeAction::Update | ChangeAction::Unspecified => '~',
+            ChangeAction::Delete => '-',
         };
         lines.push(format!("{sign} {} {}", change.kind, change.name));
-        lines.extend(change.fields.iter().map(field_line));
+        lines.extend(change.fields.iter().map(|it| field_line(&it.into())));
         lines.extend(change.notes.iter().map(|note| format!("    # {note}")));
     }
-    for Skipped { kind, name, reason } in &plan.skipped {
-        lines.push(format!("! {kind} {name} is skipped: {reason}"));
+    for EntryRemark { kind, name, text, .. } in &plan.skipped {
+        lines.push(format!("! {kind} {name} is skipped: {text}"));
     }
-    for Undeclared { kind, name } in &plan.undeclared {
+    for EntryRemark { kind, name, .. } in &plan.undeclared {
         lines.push(format!("? {kind} {name} is not in the files, and stays without --prune"));
     }
 
-    let effect_lines = muster_views::effects::effect_lines(&plan.effects);
-    lines.extend(effect_lines.iter().map(|line| format!("* {line}")));
+    let effect_lines = plan.effects.iter().flat_map(muster_views::effects::effect_lines);
+    lines.extend(effect_lines.map(|line| format!("* {line}")));
     lines.push(summary_line(plan));
     output::lines(lines.iter().map(|line| escape_line(line)))
 }
 
-fn summary_line(plan: &Plan) -> String {
-    let [create, update, delete] = [Action::Create, Action::Update, Action::Delete]
-        .map(|action| plan.changes.iter().filter(|change| change.action == action).count());
+fn summary_line(plan: &ConfigurationPlan) -> String {
+    let [create, update, delete] =
+        [ChangeAction::Create, ChangeAction::Update, ChangeAction::Delete]
+            .map(|action| plan.changes.iter().filter(|change| change.action() == action).count());
     let unchanged = plan.unchanged;
     if plan.changes.is_empty() {
         format!("No changes: {unchanged} unchanged.")
@@ -46,7 +47,7 @@ fn summary_line(plan: &Plan) -> String {
     }
 }
 
-fn field_line(FieldChange { field, from, to }: &FieldChange) -> String {
+fn field_line(FieldJson { field, from, to }: &FieldJson<'_>) -> String {
     match (from.is_null(), to.is_null()) {
         (true, _) => format!("    + {field}: {}", shown(to)),
         (_, true) => format!("    - {field}: {}", shown(from)),
@@ -64,19 +65,69 @@ fn shown(value: &Value) -> String {
 
 #[derive(Serialize)]
 pub(super) struct PlanJson<'a> {
-    changes: &'a [Change],
-    skipped: &'a [Skipped],
-    undeclared: &'a [Undeclared],
-    unchanged: usize,
+    changes: Vec<ChangeJson<'a>>,
+    skipped: Vec<RemarkJson<'a>>,
+    undeclared: Vec<RemarkJson<'a>>,
+    unchanged: u64,
     effects: Vec<EffectJson<'a>>,
 }
 
-pub(super) fn json(plan: &Plan) -> PlanJson<'_> {
+#[derive(Serialize)]
+struct ChangeJson<'a> {
+    kind: &'a str,
+    name: &'a str,
+    action: String,
+    fields: Vec<FieldJson<'a>>,
+    notes: &'a [String],
+}
+
+#[derive(Serialize)]
+struct FieldJson<'a> {
+    field: &'a str,
+    from: Value,
+    to: Value,
+}
+
+#[derive(Serialize)]
+struct RemarkJson<'a> {
+    kind: &'a str,
+    name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    reason: &'a str,
+}
+
+impl<'a> From<&'a EntryChange> for ChangeJson<'a> {
+    fn from(change: &'a EntryChange) -> Self {
+        let action = change.action().as_str_name().trim_start_matches("CHANGE_ACTION_");
+        ChangeJson {
+            kind: &change.kind,
+            name: &change.name,
+            action: action.to_ascii_lowercase(),
+            fields: change.fields.iter().map(Into::into).collect(),
+            notes: &change.notes,
+        }
+    }
+}
+
+impl<'a> From<&'a FieldChange> for FieldJson<'a> {
+    fn from(FieldChange { field, from, to }: &'a FieldChange) -> Self {
+        let [from, to] = [from, to].map(|json| serde_json::from_str(json).unwrap_or_default());
+        FieldJson { field, from, to }
+    }
+}
+
+impl<'a> From<&'a EntryRemark> for RemarkJson<'a> {
+    fn from(EntryRemark { kind, name, text, .. }: &'a EntryRemark) -> Self {
+        RemarkJson { kind, name, reason: text }
+    }
+}
+
+pub(super) fn json(plan: &ConfigurationPlan) -> PlanJson<'_> {
     PlanJson {
-        changes: &plan.changes,
-        skipped: &plan.skipped,
-        undeclared: &plan.undeclared,
+        changes: plan.changes.iter().map(Into::into).collect(),
+        skipped: plan.skipped.iter().map(Into::into).collect(),
+        undeclared: plan.undeclared.iter().map(Into::into).collect(),
         unchanged: plan.unchanged,
-        effects: effects::json(&plan.effects),
+        effects: plan.effects.as_ref().map_or_default(effects::json),
     }
 }

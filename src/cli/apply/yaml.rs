@@ -5,22 +5,16 @@ use std::rc::Rc;
 
 use muster_config::is_text_field;
 use muster_text::parse_error;
-use serde_json::{Map, Value, json};
+use muster_text::yaml::{self, Booleans, Entry, Node};
+use muster_views::configuration::{EntryProblem, Kind, SECTIONS};
+use serde_json::{Value, json};
 
 use super::document::{Document, SCHEMA_KEY, Section};
-use super::kinds::{Kind, SECTIONS};
-use super::problem::{EntryProblem, Problems, Source, SourceLocation};
-use super::yaml_tree::{self, Entry, Node};
-
-/// All other fields are texts, also if they look like numbers.
-const SWITCHES: [&str; 7] =
-    ["muted", "paused", "maintenance", "take_over", "public", "device_flow", "client_credentials"];
+use super::problem::{Problems, Source, SourceLocation};
 
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
-    // Tabs are valid in JSON, but not in YAML.
-    let spaced = text.trim_start().starts_with('{').then(|| text.replace('\t', " "));
     let mut reader = Reader { source, problems };
-    match yaml_tree::documents(spaced.as_deref().unwrap_or(text)) {
+    match yaml::documents(text, Booleans::Strict) {
         Ok(documents) => {
             for (line, node) in documents {
                 reader.document(line, node, into);
@@ -30,30 +24,34 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
     }
 }
 
-/// `path` has the section, the name of the entry, and the keys that lead to the node.
-fn to_value(node: Node, path: &mut Vec<String>, location: &mut SourceLocation) -> Value {
+/// Notes the line of each key. `prefix` has the keys that lead to the node, each followed by a dot.
+fn note_lines(node: &Node, prefix: &str, location: &mut SourceLocation) {
     match node {
-        Node::Null => Value::Null,
-        Node::Plain { value, .. } if !is_text(path) && !value.is_null() => value,
-        Node::Plain { written: text, .. } | Node::Text(text) => text.into(),
-        Node::List(items) => items.into_iter().map(|item| to_value(item, path, location)).collect(),
+        Node::List(items) => items.iter().for_each(|item| note_lines(item, prefix, location)),
         Node::Map(entries) => {
-            let mut fields = Map::new();
             for Entry { key, line, value } in entries {
-                path.push(key.clone());
-                location.fields.insert(path.get(2..).unwrap_or_default().join("."), line);
-                fields.insert(key, to_value(value, path, location));
-                path.pop();
+                location.fields.insert(format!("{prefix}{key}"), *line);
+                note_lines(value, &format!("{prefix}{key}."), location);
             }
-            Value::Object(fields)
         }
+        Node::Null | Node::Plain { .. } | Node::Text(_) => (),
     }
 }
 
-fn is_text(path: &[String]) -> bool {
+/// The boolean fields of an entry. All others are texts, also if they look like numbers.
+fn switches<K: Kind>() -> Vec<String> {
+    let schema = schemars::schema_for!(K);
+    let fields = schema.get("properties").and_then(Value::as_object).into_iter().flatten();
+    let is_boolean = |field: &Value| {
+        field.get("type").is_some_and(|it| *it == "boolean" || *it == json!(["boolean", "null"]))
+    };
+    fields.filter(|(_, field)| is_boolean(field)).map(|(name, _)| name.clone()).collect()
+}
+
+fn is_text(path: &[String], switches: &[String]) -> bool {
     match path {
         [section, _, inner @ ..] if section == "connectors" => is_text_field(inner),
-        [_, _, field] => !SWITCHES.contains(&field.as_str()),
+        [_, _, field] => !switches.contains(field),
         _ => true,
     }
 }
@@ -97,10 +95,12 @@ impl Reader<'_> {
             let text = format!("{} must have each name as a key, with its settings", K::SECTION);
             return self.add(given.line, &text);
         };
+        let switches = switches::<K>();
         for Entry { key: name, line, value } in entries {
             let mut location = SourceLocation::new(self.source, line);
             let mut path = vec![K::SECTION.to_owned(), name.clone()];
-            match entry::<K>(to_value(value, &mut path, &mut location)) {
+            note_lines(&value, "", &mut location);
+            match entry::<K>(value.into_value(&mut path, &|path, _| is_text(path, &switches))) {
                 Ok(entry) => section.add(&name, entry, location, self.problems),
                 Err(all) => {
                     for problem in all {
@@ -122,13 +122,14 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<EntryProblem>> {
         let is_empty = |value: &Value| {
             value.is_null() || value.as_str().is_some_and(|it| it.trim().is_empty())
         };
-        if let Some(field) =
-            K::NARROWING_FIELDS.iter().find(|field| fields.get(**field).is_some_and(is_empty))
-        {
-            return Err(vec![EntryProblem::new(
-                field,
-                "this key has no value: give it one, or remove the line",
-            )]);
+        let has_no_value = |field: &&&str| fields.get(**field).is_some_and(is_empty);
+        if let Some(field) = K::NARROWING_FIELDS.iter().find(has_no_value) {
+            let text = "this key has no value: give it one, or remove the line";
+            return Err(vec![EntryProblem::new(field, text)]);
+        }
+        // Without a value, the key would vanish below. The server refuses an empty selector.
+        if let Some(selector) = fields.get_mut("selector").filter(|it| it.is_null()) {
+            *selector = "".into();
         }
 
         // `null` leaves a field out, but only one that exists.

@@ -30,9 +30,12 @@ impl ExplicitChanges {
             EffectKind::RoutingEnds => !self.receivers.contains(&effect.name),
             EffectKind::MaintenanceBegins => !self.maintenance.contains(&effect.name),
             EffectKind::IncidentsEnd => !self.silences,
-            EffectKind::NewerPoliciesEnd | EffectKind::OwnRolesEnd | EffectKind::Unspecified => {
-                true
-            }
+            EffectKind::NewerPoliciesEnd
+            | EffectKind::OwnRolesEnd
+            | EffectKind::ClientLoginsEnd
+            | EffectKind::ConnectorLoginsEnd
+            | EffectKind::LastAdministratorEnds
+            | EffectKind::Unspecified => true,
             EffectKind::RoutingBegins
             | EffectKind::RolesStay
             | EffectKind::SimilarTier

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use muster_proto::v1::ReceiverCredentials;
 use muster_text::file_name;
+use muster_views::receiver::trimmed;
 
 use crate::output::Failure;
 
@@ -37,21 +38,6 @@ impl CredentialFlags {
             token: read("token", self.bearer_token_file.as_deref())?,
         };
         Ok(trimmed(texts))
-    }
-}
-
-/// The credentials in the contents of files: without the space around them, one header for each line.
-pub(crate) fn trimmed(texts: ReceiverCredentials) -> ReceiverCredentials {
-    let lines = texts.headers.iter().flat_map(|text| text.lines()).map(str::trim);
-    let headers = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
-    let routing_key = texts.routing_key.trim().to_owned();
-    ReceiverCredentials {
-        username: texts.username,
-        // Spaces may be part of a password.
-        password: texts.password.trim_end_matches(['\r', '\n']).to_owned(),
-        token: texts.token.trim().to_owned(),
-        routing_key,
-        headers,
     }
 }
 

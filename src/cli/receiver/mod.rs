@@ -2,7 +2,6 @@
 
 pub(crate) mod credentials;
 mod format;
-mod kinds;
 mod pause;
 mod review;
 mod set;
@@ -17,7 +16,6 @@ use muster_proto::v1::{
 use muster_views::urgency;
 use serde::Serialize;
 
-pub(crate) use self::kinds::{ReceiverKind, Severity};
 use self::pause::Switch;
 use self::review::Review;
 pub(crate) use self::set::{Create, Update};
@@ -27,9 +25,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Remote, request_failure};
 use crate::cluster::no_match;
 use crate::output::{self, Failure};
-
-pub(crate) const REMOVAL_NOTE: &str =
-    "it receives no more notifications, not even when open incidents are resolved";
+pub(crate) use muster_views::receiver::{REMOVAL_NOTE, ReceiverKind, Severity};
 
 /// Manage the receivers of notifications.
 #[derive(Debug, Subcommand)]

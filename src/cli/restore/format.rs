@@ -262,7 +262,7 @@ mod tests {
             since:            2021-05-21T18:37:36Z
             known clusters:   4 of 5 have sent a heartbeat since
             unknown clusters: 5
-            other heartbeats: 0
+            newer backup:     none was read, so later locks and revocations are lost
             ID       HEARTBEATS  LAST                  WHY
             payroll  3           2021-05-21T18:38:36Z  not registered
             legal    3           2021-05-21T18:38:36Z  not registered
@@ -273,11 +273,13 @@ mod tests {
             What is left to do, in this order (replace the parts in angle brackets):
 
             1. These tokens of robots and for enrollment work again after the confirmation. Revoke only those
-               that you had revoked after the backup.
+               that you had revoked after the newest backup.
                  muster auth revoke --enterprise --user robot:ci
                  muster cluster enrollment-token revoke 0123456789ab
 
-            2. Muster is taking over these locks from the agents. If one stays in this list, repeat it.
+            2. The agents of hr keep locks that Muster lacks, so these users can sign in everywhere else. Adopt
+               each lock for the whole fleet with its command, or drop it with `muster user unlock` and the
+               same name.
                  muster user lock bob@example.com
 
             3. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the

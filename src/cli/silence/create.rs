@@ -19,14 +19,14 @@ use crate::output::{self, Exit, Failure};
 pub(super) struct Settings {
     /// Name of the silence. Without other clusters, it is also the ID of its one cluster. For a new
     /// silence with a selector or `--cluster`, it is optional.
-    #[arg(value_name = "NAME", required_unless_present_any = ["selector", "region", "tier", "label", "cluster"])]
+    #[arg(value_name = "NAME", required_unless_present_any = ["all", "selector", "region", "tier", "label", "cluster"])]
     pub(super) name: Option<String>,
     /// IDs of single clusters, instead of a selector. Without `--at` or `--schedule`, other clusters
     /// with a silence of this name keep it.
-    #[arg(value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
+    #[arg(value_name = "ID", conflicts_with_all = ["all", "selector", "region", "tier", "label"])]
     ids: Vec<String>,
     /// IDs of single clusters, such as `payroll,search`.
-    #[arg(long, value_name = "ID", conflicts_with_all = ["selector", "region", "tier", "label"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "selector", "region", "tier", "label"])]
     pub(super) cluster: Vec<String>,
     #[command(flatten)]
     pub(super) times: Times,

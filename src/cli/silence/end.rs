@@ -195,9 +195,9 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
         Err(remaining
             .into_iter()
             .fold(unknown_silence(server, &request.name).await, Failure::cause))
-    } else if status.message().contains("only for all its clusters") {
+    } else if status.code() == Code::InvalidArgument && !request.clusters.is_empty() {
         Err(failure.hint("to end it for all of them, omit --cluster"))
-    } else if status.code() == Code::InvalidArgument && request.clusters.is_empty() {
+    } else if status.code() == Code::InvalidArgument {
         Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, use muster silence delete"))
     } else {
         Err(failure)

@@ -40,6 +40,7 @@ struct Inner {
     warnings: Vec<String>,
     faults: Vec<String>,
     misspelled_keys: Vec<String>,
+    unknown_keys: Vec<String>,
     /// Whether it has real users, whose addresses and groups another connector could also assert.
     shares_namespace: bool,
 }
@@ -111,6 +112,7 @@ impl Connector {
             directory,
             warnings: config.warnings(),
             misspelled_keys: config.misspelled_keys(),
+            unknown_keys: config.unknown_keys().into_iter().map(|it| it.path + &it.name).collect(),
             faults,
             shares_namespace: !matches!(
                 kind,
@@ -123,6 +125,11 @@ impl Connector {
             return Err(invalid_setting(reason));
         }
         Ok(connector)
+    }
+
+    /// Each with the keys that lead to it, such as `userSearch.filtr`.
+    pub fn unknown_keys(&self) -> &[String] {
+        &self.0.unknown_keys
     }
 
     pub fn warnings(&self) -> &[String] {

@@ -164,10 +164,9 @@ pub(super) fn mistyped_key(
     };
     let before = validation::check_connector(stored, context.options, context.key).ok()?;
 
-    let mut unknown =
-        after.connector.warnings().iter().filter(|warning| warning.ends_with(UNKNOWN_KEY));
-    let new = unknown.find(|warning| !before.connector.warnings().contains(warning))?;
-    Some(SetupError::invalid_entry("connector", &wanted.id, new))
+    let known = before.connector.unknown_keys();
+    let new = after.connector.unknown_keys().iter().find(|key| !known.contains(key))?;
+    Some(SetupError::invalid_entry("connector", &wanted.id, &format!("{new:?} {UNKNOWN_KEY}")))
 }
 
 fn check_client(

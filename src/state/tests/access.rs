@@ -156,6 +156,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Incident/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Incident/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/AnnounceCa: (off) clusterAdmin root
+        /muster.v1.Management/ApplyConfiguration: (off) every token
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/DecideRemovals: (off) clusterAdmin root
@@ -163,6 +164,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/DescribeLock: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/DescribeUser: (off) accessViewer clusterAdmin root
         /muster.v1.Management/Enroll: anonymous every token
+        /muster.v1.Management/ExportConfiguration: (off) every token
         /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
         /muster.v1.Management/GetAccess: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/GetLicenseDelivery: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
@@ -176,7 +178,8 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ListTokens: clusterAdmin root
         /muster.v1.Management/ListUsers: (off) accessViewer clusterAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
-        /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Management/Plan: (off) every token
+        /muster.v1.Management/PlanConfiguration: (off) every token
         /muster.v1.Management/RefreshAccess: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ReleaseFromLock: (off) clusterAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
@@ -246,7 +249,6 @@ fn the_on_call_role_adds_only_acknowledgements_and_silences_to_viewing() {
             "Fleet/SetSilence",
             "Fleet/StartMaintenance",
             "Incident/Acknowledge",
-            "Management/Plan"
         ]
     );
 

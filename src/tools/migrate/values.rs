@@ -69,7 +69,7 @@ impl Values {
             .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         // Like Helm, this reads `yes` and `no` without quotes as booleans.
         let given = yaml::read(&text, Booleans::Lenient, &|path, value| table.is_text(path, value))
-            .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
+            .map_err(|error| failed().cause(error.to_string()))?;
         if !is_on(&given, "enterpriseServer.enabled") || is_on(&given, "pachd.enabled") {
             return Err(failed()
                 .cause("an enterprise server has enterpriseServer.enabled: true, and no pachd")

@@ -31,14 +31,13 @@ pub(super) const SYNONYMS: [&[&str]; 7] = [
 ];
 
 /// These changes ask no question. They accept `--yes`, so that nobody has to remember which ones do.
-const WITHOUT_QUESTION: [&str; 12] = [
+const WITHOUT_QUESTION: [&str; 11] = [
     "user lock",
     "user unlock",
     "connector create",
     "connector update",
     "idp create-connector",
     "idp update-connector",
-    "idp delete-connector",
     "incident ack",
     "user release",
     "user reset-totp",

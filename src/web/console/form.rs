@@ -177,7 +177,7 @@ impl<'a> Form<'a> {
 
     /// Makes the plan only to show it. A form whose input is missing has none.
     async fn preview(&mut self) {
-        if self.frame.context.may(rpcs::MANAGEMENT_PLAN) {
+        if self.frame.context.may(rpcs::FLEET_SET_ATTRIBUTES) {
             drop(self.is_confirmed().await);
         }
     }

@@ -30,7 +30,7 @@ receivers:
     repeat: 0
     selector: team=nobody
 maintenance:
-  weekly: {selector: "", schedule: "0 2 * * SAT", duration: 2h, time_zone: europe/berlin}
+  weekly: {all: true, schedule: "0 2 * * SAT", duration: 2h, time_zone: europe/berlin}
   move: {clusters: [b], start: 2098-01-01, end: 2098-01-02T10:00}
   over: {clusters: [b], end: 2020-01-01}
 ---
@@ -130,7 +130,7 @@ async fn all_kinds_are_applied_exported_and_pruned() {
             start: "2098-01-01T00:00:00Z"
             end: "2098-01-02T10:00:00Z"
           weekly:
-            selector: ""
+            all: true
             schedule: 0 2 * * SAT
             duration: 2h
             time_zone: Europe/Berlin
@@ -210,12 +210,12 @@ fn the_servers_objections_change_nothing(cli: &Cli) {
     tier: not a tier
   c: {tier: test}
 policies:
-  p: {selector: '', principals: ['user:x'], roles: [king]}
+  p: {all: true, principals: ['user:x'], roles: [king]}
 receivers:
   hook: {kind: webhook}
   chat: {kind: slack, urls: [{env: NOT_SET}]}
 maintenance:
-  m: {selector: '', schedule: often, duration: 1h}
+  m: {all: true, schedule: often, duration: 1h}
 role_bindings:
   ann: [debugger]
   user:bob: [king]
@@ -232,7 +232,7 @@ clients:
     let before = run(cli, "export", "", 0).out;
     expect![[r#"
         server: SERVER (context test)
-        error: the files have 10 problems, nothing was changed
+        error: the files have 9 problems, nothing was changed
           cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
           cause: standard input:7: policy p: unknown role "king"
           cause: standard input:9: receiver hook: secret: the server has no such secret: give {file: PATH} or {env: NAME}
@@ -242,7 +242,6 @@ clients:
           cause: standard input:15: role binding user:bob: there is no role "king"
           cause: standard input:21: connector mock: config.password: a secret must be {file: PATH}, {env: NAME} or stored
           cause: standard input:22: connector other: unknown connector type "unknown"
-          cause: standard input:24: client new: secret: the server has no such secret: give {file: PATH} or {env: NAME}
     "#]].assert_eq(&run(cli, "apply -f -", file, 2).err);
     let nameless = "receivers: {m: {kind: email, password: {file: config/password}}}";
     assert!(
@@ -252,7 +251,7 @@ clients:
         .map(|it| format!("c{it}: {{name: C, type: mockCallback, config: {{a: b}}}}"));
     let many = format!("connectors: {{{}}}", many.collect::<Vec<_>>().join(", "));
     let refused = run(cli, "apply -f -", &many, 2).err;
-    assert!(refused.contains("have a problem") && refused.contains("but the limit"), "{refused}");
+    assert!(refused.contains("have a problem") && refused.contains("the maximum of"), "{refused}");
     assert_eq!(run(cli, "export", "", 0).out, before);
 }
 
@@ -265,15 +264,12 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     });
     cli.ok_with(&["auth", "set-config"], &login.to_string());
     let refused = "role_bindings: {'robot:ci': [debugger]}\nclients: {app: {name: App}}";
-    expect![[r#"
-        server: SERVER (context test)
-        error: the files have 2 problems, nothing was changed
-          cause: standard input:1: role binding robot:ci: this change would remove some of your own roles: ask another administrator to apply it
-          cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config
-    "#]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
+    let ran = run(cli, "apply -f -", refused, 2);
+    assert!(ran.out.contains("! client app is skipped: the logins at Muster use it"), "{ran:?}");
+    assert!(ran.err.contains("declare clusterAdmin for robot:ci"), "{ran:?}");
 
     let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance: {}\n\
-                   role_bindings: {}\nconnectors: {}\nclients: {}";
+                   role_bindings: {'robot:ci': [clusterAdmin]}\nconnectors: {}\nclients: {}";
     let undeclared = run(cli, "diff -f -", nothing, 0).out;
     assert!(undeclared.contains("? policy readers is not in the files"), "{undeclared}");
     assert!(run(cli, "apply --prune -f -", nothing, 2).err.contains("confirmation required"));
@@ -299,29 +295,35 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     .assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);
     run(cli, "diff --prune -f -", nothing, 0);
     let rest = run(cli, "export", "", 0).out;
-    for kept in ["chat:", "robot:ci", "app:", "mute_reason"] {
+    for kept in ["chat:", "robot:ci", "mute_reason"] {
         assert!(rest.contains(kept), "{kept}: {rest}");
     }
 }
 
 fn the_clients_of_clusters_are_protected(cli: &Cli, pachd: &TestPachd) {
     cli.ok(&["cluster", "create", "lab", "--cluster", &pachd.address, "--yes"]);
-    let pruned = run(cli, "apply --prune --yes -f -", "clients: {}", 0).out;
-    assert!(pruned.contains("is skipped: the cluster lab uses it\nNo changes"), "{pruned}");
-    let edited = run(cli, "export clients", "", 0).out.replace("stored", "{file: config/token}");
-    let plan = run(cli, "diff -f -", &edited, 1).out;
-    assert!(plan.contains("# logins to the cluster lab fail until it has this secret"), "{plan}");
+    assert_eq!(run(cli, "export clients", "", 0).out, "clients: {}\n");
+    assert!(run(cli, "apply --prune --yes -f -", "clients: {}", 0).out.starts_with("No changes"));
+
+    // As in an export of 0.12.0, before and after the cluster is retired.
+    let exported = "clients: {lab: {name: lab, secret: stored, redirect_uris: \
+        ['http://old.example/authorization-code/callback']}}";
+    for reason in ["the logins at the cluster lab use it", "its cluster is not registered"] {
+        let plan = run(cli, "apply --yes -f -", exported, 0).out;
+        assert!(plan.contains(reason) && plan.contains("No changes"), "{plan}");
+        cli.run(&["cluster", "delete", "lab", "--yes"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_spares_only_temporary_entries_from_outside_the_files() {
     let admin = Administrator::start().await;
-    let grant = "selector: '', principals: ['group:g'], roles: [debugger]";
+    let grant = "all: true, principals: ['group:g'], roles: [debugger]";
     admin.write(
         "all.yaml",
         &format!(
             "policies: {{vendor: {{{grant}, until: 2098-01-01}}}}\n\
-             maintenance: {{move: {{selector: '', end: 2098-01-01}}}}"
+             maintenance: {{move: {{all: true, end: 2098-01-01}}}}"
         ),
     );
     admin.ok("apply -f all.yaml --yes");
@@ -512,8 +514,8 @@ fn what_could_be_misread_is_an_error() {
             ":2: a key has no value",
         ),
         ("clusters: {a: {labels: {team=data}}}", ":1: a key has no value"),
-        ("policies: {p: {selector: '', until: ''}}", "until: this key has no value"),
-        ("policies: {p: {selector: '', project: ' '}}", "project: this key has no value"),
+        ("policies: {p: {all: true, until: ''}}", "until: this key has no value"),
+        ("policies: {p: {all: true, project: ' '}}", "project: this key has no value"),
         ("id,region,Teir\na,us,test\n", "name it tier"),
         ("id,labels,label:team\na,team=hr,lab\n", ":2: cluster a: the label \"team\" has several"),
         ("connectors: {a: {config: {orgs: [{bindPW: a,hush}]}}}", ":1: a key has no value"),

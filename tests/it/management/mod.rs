@@ -12,6 +12,7 @@ mod enroll;
 mod expiring;
 mod locks;
 mod new_ca;
+mod one_plan;
 mod own_access;
 mod plans;
 mod plans_after_restore;

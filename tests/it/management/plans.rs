@@ -44,10 +44,13 @@ fn random_configuration(rng: &mut StdRng) -> Value {
         let selector = pick(json!([null, "", "!team", "team=hr", "team,tier!=test"]));
         if !selector.is_null() {
             file["policies"][name] = json!({
-            "selector": selector,
+            "all": selector == "",
             "principals": pick(json!([["group:x"], ["group:y"], GROUPS])),
             "roles": pick(json!([["repoReader"], ["repoReader", "repoWriter"]])),
             });
+            if selector != "" {
+                file["policies"][name]["selector"] = selector;
+            }
             if pick(json!([false, false, true])) == true {
                 file["policies"][name]["project"] = json!("p");
             }
@@ -120,7 +123,7 @@ async fn plans_name_the_incidents_that_end_and_begin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_in_several_requests_counts_each_cluster_once() {
+async fn a_large_plan_counts_each_cluster_once() {
     let admin = with_clusters(&[]).await;
     let long = "x".repeat(60);
     let labels: Value = (10..42)
@@ -131,7 +134,7 @@ async fn a_plan_in_several_requests_counts_each_cluster_once() {
     }
     let clusters: Value =
         ["a", "b", "c", "e"].into_iter().map(|id| (id, json!({"labels": labels}))).collect();
-    let policy = json!({"selector": "", "principals": GROUPS, "roles": ["repoReader"]});
+    let policy = json!({"all": true, "principals": GROUPS, "roles": ["repoReader"]});
     admin.write("all.json", &json!({"clusters": clusters, "policies": {"p": policy}}).to_string());
     assert_eq!(
         admin.json("diff -f all.json")["effects"][0]["ids"],

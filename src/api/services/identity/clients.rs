@@ -70,8 +70,7 @@ impl IdentityService {
         if is_generated {
             given.secret = entropy::client_secret();
         }
-        let stored = validation::check_client(given, self.server.data_key());
-        let mut stored = stored.map_err(|error| setup_error(&error))?;
+        let mut stored = self.validate_client(given)?;
         stored.owner = owner;
         stored.settings = settings;
 
@@ -111,13 +110,10 @@ impl IdentityService {
 
         // pachctl always sends a secret, so it is updated only if the metadata names it.
         let secret_sealed = if fields.names("secret") {
-            require_expanded("the client secret", &given.secret)?;
             if given.secret.is_empty() {
                 return Err(Status::invalid_argument("update client: no client secret supplied"));
             }
-            let sealed =
-                secrets::encrypt_client_secret(&given.id, &given.secret, self.server.data_key());
-            sealed.map_err(|error| setup_error(&error.into()))?
+            self.seal_client_secret(&given.id, &given.secret)?
         } else {
             Bytes::new()
         };
@@ -192,7 +188,17 @@ impl IdentityService {
         }
     }
 
-    fn with_secret(&self, client: &log::OidcClient) -> Result<OidcClient, Status> {
+    pub(crate) fn validate_client(&self, given: OidcClient) -> Result<log::OidcClient, Status> {
+        validation::check_client(given, self.server.data_key()).map_err(|error| setup_error(&error))
+    }
+
+    pub(crate) fn seal_client_secret(&self, id: &str, secret: &str) -> Result<Bytes, Status> {
+        require_expanded("the client secret", secret)?;
+        let sealed = secrets::encrypt_client_secret(id, secret, self.server.data_key());
+        sealed.map_err(|error| setup_error(&error.into()))
+    }
+
+    pub(crate) fn with_secret(&self, client: &log::OidcClient) -> Result<OidcClient, Status> {
         Ok(OidcClient {
             id: client.id.clone(),
             redirect_uris: client.redirect_uris.clone(),

@@ -89,7 +89,7 @@ impl IdentityService {
     }
 
     /// What it means for the users of a stored connector that `requireTOTP` changes.
-    pub(super) fn totp_change(
+    pub(crate) fn totp_change(
         &self,
         stored: Option<&Connector>,
         new: &CheckedConnector,
@@ -106,7 +106,7 @@ impl IdentityService {
         }
     }
 
-    pub(super) fn stops_following(
+    pub(crate) fn stops_following(
         &self,
         stored: Option<&Connector>,
         new: &CheckedConnector,
@@ -197,7 +197,7 @@ impl IdentityService {
         refuse_if_owned(self.server, &Declared::Connectors, &text)
     }
 
-    pub(super) fn require_no_faults(
+    pub(crate) fn require_no_faults(
         &self,
         state: &State,
         checked: &CheckedConnector,
@@ -210,7 +210,7 @@ impl IdentityService {
         }
     }
 
-    pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
+    pub(crate) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
         validation::check_connector(given, &self.server.connectors, self.server.data_key())
             .map_err(|error| setup_error(&error))
     }
@@ -237,7 +237,7 @@ impl IdentityService {
         })
     }
 
-    fn decrypted(
+    pub(crate) fn decrypted(
         &self,
         connector: &Connector,
         knows_objects: bool,
@@ -259,14 +259,14 @@ impl IdentityService {
 }
 
 /// Warnings for the administrator about a connector .
-pub(super) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
+pub(crate) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
     let warnings = checked.warnings(issuer(state)).into_iter();
     warnings.map(|warning| format!("connector {id}: {warning}")).collect()
 }
 
 /// This server's issuer; empty if none is set.
-pub(super) fn issuer(state: &State) -> &str {
+pub(crate) fn issuer(state: &State) -> &str {
     state.identity().config().map_or("", |config| config.issuer.as_str())
 }
 

@@ -4,7 +4,7 @@
 mod check;
 mod client_settings;
 mod clients;
-mod connectors;
+pub(crate) mod connectors;
 mod issuer_probe;
 mod sessions;
 mod settings;

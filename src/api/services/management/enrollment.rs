@@ -46,7 +46,7 @@ pub(super) async fn enroll(
     let rehearse = move |run: &mut DryRun<'_>| {
         run.execute(planned.clone())?;
         // Effects name principals, which a dry run must not tell the holder of an enrollment token.
-        let shows_effects = is_dry_run && run.may_call(rpcs::MANAGEMENT_PLAN.path);
+        let shows_effects = is_dry_run && run.may_call(rpcs::FLEET_SET_ATTRIBUTES.path);
         let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
         Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };

@@ -5,6 +5,7 @@ mod agent;
 mod announced_ca;
 mod client_secrets;
 mod clusters;
+mod configuration;
 pub(crate) mod directories;
 mod enrollment;
 mod locks;
@@ -22,17 +23,19 @@ mod users;
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
 use muster_proto::v1::{
-    AnnounceCaRequest, AnnounceCaResponse, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
+    AnnounceCaRequest, AnnounceCaResponse, ApplyConfigurationRequest, ApplyConfigurationResponse,
+    ConfigurationPlan, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, DecideRemovalsRequest,
     DecideRemovalsResponse, DescribeCaRequest, DescribeCaResponse, DescribeLockRequest,
     DescribeLockResponse, DescribeUserRequest, DescribeUserResponse, EnrollRequest, EnrollResponse,
-    ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest, GetAccessResponse,
-    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, GetOwnAccessRequest,
-    GetOwnAccessResponse, ListAccessRequest, ListAccessResponse, ListDirectoriesRequest,
-    ListDirectoriesResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
-    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
-    ListRemainingAccessRequest, ListRemainingAccessResponse, ListTokensRequest, ListTokensResponse,
-    ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse, PlanRequest,
+    ExportConfigurationRequest, ExportConfigurationResponse, ForgetUsersRequest,
+    ForgetUsersResponse, GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest,
+    GetLicenseDeliveryResponse, GetOwnAccessRequest, GetOwnAccessResponse, ListAccessRequest,
+    ListAccessResponse, ListDirectoriesRequest, ListDirectoriesResponse,
+    ListEnrollmentTokensRequest, ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse,
+    ListPoliciesRequest, ListPoliciesResponse, ListRemainingAccessRequest,
+    ListRemainingAccessResponse, ListTokensRequest, ListTokensResponse, ListUsersRequest,
+    ListUsersResponse, LockUserRequest, LockUserResponse, PlanConfigurationRequest, PlanRequest,
     PlanResponse, PolicyPlan, RefreshAccessRequest, RefreshAccessResponse, ReleaseFromLockRequest,
     ReleaseFromLockResponse, RemovePolicyRequest, RevokeEnrollmentTokenRequest,
     RevokeEnrollmentTokenResponse, RevokeTokenByIdRequest, RevokeTokenByIdResponse,
@@ -86,6 +89,10 @@ revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenRe
 set_policy(SetPolicyRequest) -> PolicyPlan: policies::set;
 remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
 plan(PlanRequest) -> PlanResponse: plan::plan;
+plan_configuration(PlanConfigurationRequest) -> ConfigurationPlan: configuration::plan;
+apply_configuration(ApplyConfigurationRequest) -> ApplyConfigurationResponse: configuration::apply;
+export_configuration(ExportConfigurationRequest) -> ExportConfigurationResponse:
+    configuration::export;
 confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
 lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
 unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;

@@ -1,20 +1,24 @@
 //! One dry run of several requests.
 
 use muster_base::secrets::data_key::DataKey;
-use muster_log::{ConfirmPolicies, RemoveReceiver};
+use muster_log::{
+    ConfirmPolicies, DeleteClient, DeleteConnector, RemoveReceiver, Texts, UpdateClient,
+};
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,
+    ClientUpdate, EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,
     SetSilenceRequest, StartMaintenanceRequest,
 };
-use muster_replica::Call;
 use muster_replica::status::required;
+use muster_replica::{Call, CallError};
 use muster_state::State;
+use muster_state::access::INCIDENT_RESPONSE;
 use tonic::{Code, Status};
 
 use super::{ManagementService, policies};
 use crate::coverage::all_gaps;
 use crate::dry_run::DryRun;
+use crate::guards;
 use crate::services::fleet::{attributes, silences};
 use crate::services::notification;
 
@@ -27,6 +31,11 @@ pub(super) async fn plan(
     let PlanRequest { steps, after_id, last_id, all_warnings } = request;
     let key = service.server.data_key();
     let plan = move |run: &mut DryRun<'_>| {
+        // The effects on the fleet need a role that may change it. Other steps are checked by their commands.
+        if all_warnings || steps.is_empty() || !steps.iter().all(is_about_logins) {
+            run.check_access(INCIDENT_RESPONSE).map_err(CallError::Rejected)?;
+        }
+
         let mut failures = Vec::new();
         let mut role_changes = Vec::new();
         for (step, request) in run.search.scan((0..).zip(steps)) {
@@ -46,9 +55,18 @@ pub(super) async fn plan(
         }
         let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
-        Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures, role_changes })
+        let mut effects = run.effects_on(ids);
+        effects.effects.extend(guards::effects(run));
+        Ok(PlanResponse { effects: Some(effects), failures, role_changes })
     };
     service.admission.dry_run(&call, &state, plan).await
+}
+
+fn is_about_logins(step: &PlanStep) -> bool {
+    matches!(
+        step.request,
+        Some(Step::DeleteClient(_) | Step::DeleteConnector(_) | Step::UpdateClient(_))
+    )
 }
 
 /// A step with `dry_run` would compute effects of its own, which nobody reads.
@@ -88,5 +106,11 @@ fn rehearse(
             run.execute(command)
         }
         Step::RemoveReceiver(request) => run.execute(RemoveReceiver { name: request.name }),
+        Step::DeleteClient(id) => run.execute(DeleteClient { id }),
+        Step::DeleteConnector(id) => run.execute(DeleteConnector { id }),
+        Step::UpdateClient(ClientUpdate { id, redirect_uris }) => {
+            let redirect_uris = Some(Texts { texts: redirect_uris });
+            run.execute(UpdateClient { id, redirect_uris, ..UpdateClient::default() })
+        }
     }
 }

@@ -11,9 +11,9 @@ use muster_notifications::{
 };
 use muster_proto::v1::{
     CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
-    ListReceiversResponse, ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse,
-    RetryDeliveriesRequest, RetryDeliveriesResponse, SetReceiverRequest, SetReceiverResponse,
-    TestReceiverRequest, TestReceiverResponse, notification_server,
+    ListReceiversResponse, NotificationReceiver, ReceiverStatus, RemoveReceiverRequest,
+    RemoveReceiverResponse, RetryDeliveriesRequest, RetryDeliveriesResponse, SetReceiverRequest,
+    SetReceiverResponse, TestReceiverRequest, TestReceiverResponse, notification_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
@@ -111,16 +111,9 @@ impl notification_server::Notification for NotificationService {
 
         let new = receivers.require(name).map_err(CallError::Rejected)?;
         let old = state.receivers().get(name).cloned().unwrap_or_default();
-        let secrets = [
-            ("urls", urls_of(new) != urls_of(&old)),
-            ("credentials", new.credentials_sealed != old.credentials_sealed),
-            ("secret", new.secret_sealed != old.secret_sealed),
-        ];
-        let changed = secrets.into_iter().filter(|(_, differs)| *differs);
-        let urls = receiver_url::masked(new, key);
         Ok(Response::new(CheckReceiverResponse {
-            receiver: new.settings.as_ref().map(|it| settings::to_message(it, urls)),
-            changed_secrets: changed.map(|(name, _)| name.to_owned()).collect(),
+            receiver: masked_message(new, key),
+            changed_secrets: changed_secrets(&old, new).map(str::to_owned).collect(),
         }))
     }
 
@@ -240,6 +233,32 @@ pub(super) fn command(
     Ok((command, generated))
 }
 
+pub(super) fn masked_message(
+    receiver: &ReceiverRecord,
+    key: Option<&DataKey>,
+) -> Option<NotificationReceiver> {
+    Some(settings::to_message(receiver.settings.as_ref()?, receiver_url::masked(receiver, key)))
+}
+
+pub(super) fn credential_names(
+    receiver: &ReceiverRecord,
+    key: Option<&DataKey>,
+) -> Vec<&'static str> {
+    credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names())
+}
+
+pub(super) fn changed_secrets(
+    old: &ReceiverRecord,
+    new: &ReceiverRecord,
+) -> impl Iterator<Item = &'static str> {
+    let secrets = [
+        ("urls", urls_of(new) != urls_of(old)),
+        ("credentials", new.credentials_sealed != old.credentials_sealed),
+        ("secret", new.secret_sealed != old.secret_sealed),
+    ];
+    secrets.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name)
+}
+
 fn status_message(
     state: &State,
     receiver: &ReceiverRecord,
@@ -249,8 +268,7 @@ fn status_message(
     let settings = receiver.settings.as_ref()?;
     let urls = receiver_url::masked(receiver, key);
     let events = state.events();
-    let credentials =
-        credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
+    let credentials = credential_names(receiver, key);
     let paused_until = receiver.paused_until();
     let is_delayed = paused_until > now && !receiver.disabled;
 

@@ -5,10 +5,9 @@
 
 use std::fmt;
 
-use muster_text::yaml::{self, Booleans, IsText};
+use muster_text::yaml::{self, Booleans, IsText, YamlError};
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Serialize, Serializer};
-use serde_json::Value;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Node {
@@ -22,26 +21,28 @@ pub(crate) enum Node {
 
 impl Node {
     /// Parses YAML. Text fields keep their text, also if it looks like a number.
-    pub(crate) fn from_yaml(text: &str, is_text: IsText<'_>) -> Result<Node, serde_saphyr::Error> {
-        let options = yaml::options(Booleans::Lenient);
-        let mut node: Node = serde_saphyr::from_str_with_options(text, options)?;
-        // A `Value` has the texts, but not the order of the keys.
-        node.copy_texts(&yaml::read(text, Booleans::Lenient, is_text)?);
-        Ok(node)
+    pub(crate) fn from_yaml(text: &str, is_text: IsText<'_>) -> Result<Node, YamlError> {
+        Ok(Node::of(yaml::document(text, Booleans::Lenient)?, &mut Vec::new(), is_text))
     }
 
-    fn copy_texts(&mut self, from: &Value) {
-        match (self, from) {
-            (Node::Map(entries), Value::Object(from)) => {
-                for (key, node) in entries {
-                    node.copy_texts(from.get(key).unwrap_or(&Value::Null));
-                }
+    /// A `Value` would lose the order of the keys.
+    fn of(node: yaml::Node, path: &mut Vec<String>, is_text: IsText<'_>) -> Node {
+        match node {
+            yaml::Node::List(items) => {
+                Node::List(items.into_iter().map(|item| Node::of(item, path, is_text)).collect())
             }
-            (Node::List(items), Value::Array(from)) => {
-                items.iter_mut().zip(from).for_each(|(node, from)| node.copy_texts(from));
+            yaml::Node::Map(entries) => {
+                let entries = entries.into_iter().map(|entry| {
+                    path.push(entry.key.clone());
+                    let value = Node::of(entry.value, path, is_text);
+                    path.pop();
+                    (entry.key, value)
+                });
+                Node::Map(entries.collect())
             }
-            (node, Value::String(text)) => *node = Node::Text(text.clone()),
-            _ => {}
+            yaml::Node::Null | yaml::Node::Plain { .. } | yaml::Node::Text(_) => {
+                Node::deserialize(node.into_value(path, is_text)).unwrap_or(Node::Null)
+            }
         }
     }
 

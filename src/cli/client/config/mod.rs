@@ -390,7 +390,7 @@ fn document(text: &str) -> Result<Node, String> {
             });
         }
         Node::from_yaml(text, &|path, _| is_text_field(path))
-            .map_err(|error| format!("yaml: {}", parse_error::yaml(&error)))
+            .map_err(|error| format!("yaml: {error}"))
     })
 }
 

@@ -9,6 +9,8 @@ use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, DeleteOidcClientRequest, GetOidcClientRequest, ListOidcClientsRequest,
     OidcClient, UpdateOidcClientRequest,
 };
+use muster_proto::v1::ClientUpdate;
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ClientSettings, ConfigureClientRequest, CreateClientRequest, GetClientSettingsRequest,
     RotateClientSecretRequest,
@@ -32,6 +34,9 @@ pub(crate) const FIELDS_KEY: &str = "muster-fields";
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
+    /// Do not ask for confirmation, even if logins need a removed redirect URI.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     document: DocumentArgs,
     /// Also update the secret, which pachctl ignores.
@@ -97,6 +102,11 @@ impl Update {
         let document: ClientDocument = parse_known(given)?;
         let (client, mut settings): (OidcClient, ClientSettings) = document.into();
 
+        if fields.contains(&"redirect_uris") {
+            let update =
+                ClientUpdate { id: client.id.clone(), redirect_uris: client.redirect_uris.clone() };
+            super::confirm_effects(server, Step::UpdateClient(update), self.yes).await?;
+        }
         if settings.public && !client.secret.is_empty() {
             output::write_stderr_line("warning: the client is not public, because it has a secret");
             settings.public = false;

@@ -13,19 +13,24 @@ use muster_config::SettingsDocument;
 use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, SetIdentityServerConfigRequest,
 };
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{RotateSigningKeyRequest, UnlockPasswordRequest};
+use muster_views::effects::effect_lines;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tonic::Code;
 use tonic::metadata::MetadataValue;
 
 use super::input;
+use crate::arguments::confirm;
 use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::client::remote::request_failure;
+use crate::cluster::effects;
 use crate::output::{self, Failure};
 
 /// Manage the identity provider of the enterprise server.
@@ -56,6 +61,9 @@ pub(crate) enum Idp {
     DeleteConnector {
         /// ID of the connector.
         id: String,
+        /// Do not ask for confirmation, even if logins need it.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// List all connectors, each with the result of its last check by the replica that responds.
     #[command(visible_alias = "list-connectors")]
@@ -75,6 +83,9 @@ pub(crate) enum Idp {
     DeleteClient {
         /// ID of the client.
         id: String,
+        /// Do not ask for confirmation, even if logins need it.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// List the IDs of all OIDC clients.
     #[command(visible_alias = "list-clients")]
@@ -116,12 +127,18 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
         Idp::GetConnector { id, shown } => connectors::get(&server, id, shown).await,
-        Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
+        Idp::DeleteConnector { id, yes } => {
+            confirm_effects(&server, Step::DeleteConnector(id.clone()), yes).await?;
+            connectors::delete(&server, id).await
+        }
         Idp::ListConnector(style) => connectors::list(&server, style).await,
         Idp::CreateClient(document) => clients::create(&server, &document).await,
         Idp::UpdateClient(command) => command.run(&server).await,
         Idp::GetClient { id, shown } => clients::get(&server, id, shown).await,
-        Idp::DeleteClient { id } => clients::delete(&server, id).await,
+        Idp::DeleteClient { id, yes } => {
+            confirm_effects(&server, Step::DeleteClient(id.clone()), yes).await?;
+            clients::delete(&server, id).await
+        }
         Idp::ListClient(style) => clients::list(&server, style).await,
         Idp::RotateClientSecret(command) => command.run(&server).await,
         Idp::Unlock { name, connector } => {
@@ -129,6 +146,21 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         }
         Idp::RotateKey => rotate_key(&server).await,
     }
+}
+
+/// Asks if the change would end logins. pachd makes no plans, and the change itself reports any other error.
+async fn confirm_effects(server: &Server, step: Step, yes: bool) -> Result<(), Failure> {
+    let effects = match effects::plan(server, step).await {
+        Ok(plan) => plan.effects.unwrap_or_default(),
+        Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
+            return Err(failure_without_code(&status));
+        }
+        Err(_) => return Ok(()),
+    };
+    if effects.effects.is_empty() {
+        return Ok(());
+    }
+    confirm::require_consent_unless(yes, &effect_lines(&effects).join(". "))
 }
 
 async fn set_config(server: &Server, document: &DocumentArgs, force: bool) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 
 mod access_reports;
 mod carry_over;
+mod changes;
 mod commands;
 mod delivery;
 mod enrollment;

@@ -96,7 +96,11 @@ impl World {
         let exposed: Vec<_> = self.locked.keys().filter(|user| self.can_work(user)).collect();
         if exposed.iter().any(|user| self.is_confirmed(user)) {
             Err("a lock is confirmed, but its user can work")
-        } else if !exposed.is_empty() && !self.has_incident() {
+        } else if !exposed.is_empty()
+            && !self.has_incident()
+            && !self.muster.agents().is_any_ahead()
+        {
+            // The server reports the clusters that keep lost locks as a problem of the group.
             Err("a locked user can work, but no incident is open")
         } else if is_sound && self.has_incident() {
             Err("the incident outlasts the repair")

@@ -3,15 +3,17 @@
 
 use std::fmt;
 
-use muster_text::parse_error;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::{Location, NonFiniteFloatPolicy, Spanned};
 
+use super::Booleans;
+use crate::parse_error;
+
 /// Limits the memory. It fits 100,000 clusters with ten labels each.
 const NODES_MAX: usize = 4_000_000;
 
-pub(super) enum Node {
+pub enum Node {
     Null,
     /// A number or a boolean. A text field gets it as it is written, so `007` stays `007`.
     Plain {
@@ -23,21 +25,40 @@ pub(super) enum Node {
     Map(Vec<Entry>),
 }
 
-pub(super) struct Entry {
-    pub(super) key: String,
-    pub(super) line: u64,
-    pub(super) value: Node,
+pub struct Entry {
+    pub key: String,
+    pub line: u64,
+    pub value: Node,
 }
 
-pub(super) struct YamlError {
-    pub(super) line: u64,
-    pub(super) text: String,
+#[derive(Debug)]
+pub struct YamlError {
+    pub line: u64,
+    /// Zero if only the line is known.
+    column: u64,
+    pub text: String,
+}
+
+impl YamlError {
+    pub(super) fn new(line: u64, text: &str) -> YamlError {
+        YamlError { line, column: 0, text: text.to_owned() }
+    }
+}
+
+impl fmt::Display for YamlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at line {}", self.text, self.line)?;
+        if self.column > 0 { write!(f, ", column {}", self.column) } else { Ok(()) }
+    }
 }
 
 /// The documents that are not empty, each with its first line.
-pub(super) fn documents(text: &str) -> Result<Vec<(u64, Node)>, YamlError> {
+pub fn documents(text: &str, booleans: Booleans) -> Result<Vec<(u64, Node)>, YamlError> {
+    // Tabs are valid in JSON, but not in YAML.
+    let spaced = text.trim_start().starts_with(['{', '[']).then(|| text.replace('\t', " "));
+    let text = spaced.as_deref().unwrap_or(text);
     let options = serde_saphyr::options! {
-        strict_booleans: true,
+        strict_booleans: booleans == Booleans::Strict,
         reject_unsupported_tags: true,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         with_snippet: false,
@@ -55,6 +76,7 @@ pub(super) fn documents(text: &str) -> Result<Vec<(u64, Node)>, YamlError> {
         serde_saphyr::from_str_multiple_with_options::<Spanned<Parsed>, _>(text, options).map_err(
             |error| YamlError {
                 line: error.location().map_or(1, |at| at.line()),
+                column: error.location().map_or(0, |at| at.column()),
                 text: parse_error::yaml(&error).split(" at line ").take(1).collect(),
             },
         )?;
@@ -86,7 +108,7 @@ fn entry(key: Spanned<String>, value: Spanned<Parsed>, text: &str) -> Result<Ent
     if matches!(value, Node::Null) && !split_at(text, key.defined)?.1.trim_start().starts_with(':')
     {
         let text = "a key has no value: write key: value, and put a string that contains a comma in quotes";
-        return Err(YamlError { line, text: text.to_owned() });
+        return Err(YamlError::new(line, text));
     }
     Ok(Entry { key: key.value, line, value })
 }
@@ -98,10 +120,7 @@ fn split_at(text: &str, location: Location) -> Result<(&str, &str), YamlError> {
         let length = usize::try_from(location.span().byte_len()?).ok()?;
         text.get(start..)?.split_at_checked(length)
     };
-    parts().ok_or_else(|| YamlError {
-        line: location.line(),
-        text: "put the value in quotes".to_owned(),
-    })
+    parts().ok_or_else(|| YamlError::new(location.line(), "put the value in quotes"))
 }
 
 /// Any value, as the library reads it without a type.
@@ -192,7 +211,7 @@ mod tests {
     }
 
     fn read(text: &str) -> Vec<String> {
-        let documents = documents(text).map_err(|error| error.text).unwrap();
+        let documents = documents(text, Booleans::Strict).unwrap();
         documents.into_iter().flat_map(|(_, node)| texts(node)).collect()
     }
 

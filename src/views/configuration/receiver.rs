@@ -1,27 +1,13 @@
-//! The section `receivers`. The server never returns their secrets, so it compares them itself.
-
-use std::collections::BTreeMap;
+//! The section `receivers`.
 
 use clap::ValueEnum as _;
-use muster_proto::v1::{
-    ListReceiversRequest, NotificationReceiver, ReceiverCredentials, RemoveReceiverRequest,
-    SetReceiverRequest,
-};
-use muster_state::limits;
+use muster_proto::v1::{NotificationReceiver, ReceiverCredentials, SetReceiverRequest};
 use muster_state::selector::named_clusters::ClusterChoice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use super::{Context, Kind, Target, is_default};
-use crate::apply::duration::Duration;
-use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::EntryProblem;
-use crate::apply::request::Request;
-use crate::apply::secret::{Directory, NOT_STORED, Secret};
-use crate::client::connect::Server;
-use crate::receiver::REMOVAL_NOTE;
-use crate::receiver::{ReceiverKind, Severity, credentials};
+use super::{Duration, EntryProblem, Kind, NOT_STORED, Secret, is_default, selector_of};
+use crate::receiver::{ReceiverKind, Severity, trimmed};
 
 /// A secret that the server stores with the others.
 struct Credential {
@@ -56,58 +42,58 @@ const CREDENTIALS: [Credential; 4] = [PASSWORD, BEARER_TOKEN, ROUTING_KEY, HEADE
 /// A receiver of notifications about the fleet.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::apply) struct Receiver {
+pub struct Receiver {
     /// It cannot change.
-    kind: ReceiverKind,
+    pub kind: ReceiverKind,
     /// One URL; for an Alertmanager, those of all replicas. Optional for `pagerduty`.
     #[serde(default)]
-    urls: Vec<Url>,
+    pub urls: Vec<Url>,
     /// Only incidents with at least this severity. Default: `info`.
     #[serde(skip_serializing_if = "is_default")]
-    min_severity: Option<Severity>,
+    pub min_severity: Option<Severity>,
     /// Only notifications about these regions, and about the whole fleet.
     #[serde(default, skip_serializing_if = "is_default")]
-    regions: Vec<String>,
+    pub regions: Vec<String>,
     /// Only incidents of the clusters with these IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::apply) clusters: Option<Vec<String>>,
+    pub clusters: Option<Vec<String>>,
     /// Only incidents with these labels, in Kubernetes syntax.
     #[serde(default, skip_serializing_if = "is_default")]
-    selector: String,
+    pub selector: String,
     /// Nothing is sent to the receiver. Without this field, a paused receiver is resumed.
     #[serde(default, skip_serializing_if = "is_default")]
-    paused: bool,
+    pub paused: bool,
     /// Time between reminders, or between the signs of life of a watchdog; 0: no reminders.
     #[serde(skip_serializing_if = "is_default")]
-    repeat: Option<Duration>,
+    pub repeat: Option<Duration>,
     /// For `email`: address of the sender.
     #[serde(default, skip_serializing_if = "is_default")]
-    email_from: String,
+    pub email_from: String,
     /// For `email`: addresses of the recipients.
     #[serde(default, skip_serializing_if = "is_default")]
-    email_to: Vec<String>,
+    pub email_to: Vec<String>,
     /// For `webhook`: `whsec_` and the base64 of 24 to 64 bytes. Required for a new one.
     #[serde(skip_serializing_if = "is_default")]
-    secret: Option<Secret>,
+    pub secret: Option<Secret>,
     /// For basic authentication, or for the mail server. Not with a stored password.
     #[serde(default, skip_serializing_if = "is_default")]
-    username: String,
+    pub username: String,
     #[serde(skip_serializing_if = "is_default")]
-    password: Option<Secret>,
+    pub password: Option<Secret>,
     #[serde(skip_serializing_if = "is_default")]
-    bearer_token: Option<Secret>,
+    pub bearer_token: Option<Secret>,
     /// For `pagerduty`.
     #[serde(skip_serializing_if = "is_default")]
-    routing_key: Option<Secret>,
+    pub routing_key: Option<Secret>,
     /// Further HTTP headers: one line `Name: value` for each.
     #[serde(skip_serializing_if = "is_default")]
-    headers: Option<Secret>,
+    pub headers: Option<Secret>,
 }
 
 /// A URL, or where it is. One that ends with `/(secret)` means the stored one.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(untagged, expecting = "expected a URL, {file: PATH} or {env: NAME}")]
-enum Url {
+pub enum Url {
     Text(String),
     Secret(Secret),
 }
@@ -115,74 +101,18 @@ enum Url {
 impl Kind for Receiver {
     const SECTION: &'static str = "receivers";
     const NOUN: &'static str = "receiver";
-    const COUNT_MAX: usize = limits::RECEIVERS_MAX;
-
-    type Stored = Receiver;
-
-    async fn list(server: &Server) -> Result<BTreeMap<String, Receiver>, Status> {
-        let all = server.call(server.notification().list(ListReceiversRequest {})).await?.receivers;
-        let entries = all.into_iter().map(|status| {
-            let message = status.receiver.unwrap_or_default();
-            let has = |credential: Credential| {
-                status.credentials.iter().any(|name| name == credential.name)
-            };
-            Some((message.name.clone(), Receiver::from_message(message, has)?))
-        });
-        entries.collect::<Option<_>>().ok_or_else(unknown_kind)
-    }
-
-    fn exported(stored: &Receiver) -> Receiver {
-        stored.clone()
-    }
-
-    async fn plan(
-        &self,
-        context: &Context<'_>,
-        target: Target<'_, Receiver>,
-    ) -> Result<Outcome, EntryProblem> {
-        let request = self.request(&target)?;
-        let server = context.server;
-        let checked = server.call(server.notification().check(request.clone())).await?;
-        let has = |credential: Credential| (credential.secret_in)(self).is_some();
-        let new = Receiver::from_message(checked.receiver.unwrap_or_default(), has);
-        let new = new.ok_or_else(unknown_kind)?;
-
-        let mut change = Change::new(Request::SetReceiver(request)).compare(target.stored, &new);
-        change.hide(|change| {
-            change.field == "secret"
-                || CREDENTIALS.iter().any(|credential| credential.field == change.field)
-        });
-        if target.stored.is_some() {
-            for field in &checked.changed_secrets {
-                change.replace_secret(field);
-            }
-        }
-        Ok(Outcome::Change(change))
-    }
-
-    async fn prune(_: &Context<'_>, name: &str, _: &Receiver) -> Result<Outcome, Status> {
-        let request = RemoveReceiverRequest { name: name.to_owned() };
-        let notes = vec![REMOVAL_NOTE.to_owned()];
-        Ok(Outcome::Change(Change { notes, ..Change::new(Request::RemoveReceiver(request)) }))
-    }
-}
-
-fn unknown_kind() -> Status {
-    Status::unimplemented(
-        "a receiver has a kind that this release does not know: use a newer release of muster",
-    )
+    const HAS_SECRETS: bool = true;
+    const NARROWING_FIELDS: &'static [&'static str] = &["selector"];
 }
 
 impl Receiver {
-    fn from_message(
-        message: NotificationReceiver,
-        has: impl Fn(Credential) -> bool,
-    ) -> Option<Receiver> {
+    /// `credentials` has the names of those that the server stores.
+    pub fn of(message: NotificationReceiver, credentials: &[&str]) -> Option<Receiver> {
         let kind = *ReceiverKind::value_variants()
             .iter()
             .find(|kind| kind.to_message() == message.kind())?;
         let severity = Severity::from_str(&message.min_severity, false).ok();
-        let stored = |credential| has(credential).then_some(Secret::Stored);
+        let stored = |it: Credential| credentials.contains(&it.name).then_some(Secret::Stored);
         let reminds_by_default =
             [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
         let repeat = Duration::from_message(message.repeat);
@@ -208,28 +138,45 @@ impl Receiver {
         })
     }
 
-    fn request(&self, target: &Target<'_, Receiver>) -> Result<SetReceiverRequest, EntryProblem> {
-        let directory = target.directory;
-        let secret = read(self.secret.as_ref(), "secret", directory)?.trim().to_owned();
+    /// The names of the credentials that the entry has.
+    pub fn credentials(&self) -> Vec<&'static str> {
+        let given = CREDENTIALS.iter().filter(|it| (it.secret_in)(self).is_some());
+        given.map(|it| it.name).collect()
+    }
+
+    pub fn is_secret_field(field: &str) -> bool {
+        field == "secret" || CREDENTIALS.iter().any(|credential| credential.field == field)
+    }
+
+    /// `read` takes a secret and its field, and returns none for the stored one.
+    pub fn request(
+        &self,
+        name: &str,
+        stored: Option<&Receiver>,
+        read: impl Fn(&Secret, &str) -> Result<Option<String>, EntryProblem>,
+    ) -> Result<SetReceiverRequest, EntryProblem> {
+        let read = |secret: Option<&Secret>, field: &str| {
+            let text = secret.map(|secret| read(secret, field)).transpose();
+            text.map(|text| text.flatten().unwrap_or_default())
+        };
+        let secret = read(self.secret.as_ref(), "secret")?.trim().to_owned();
         // A generated secret would have to be printed.
-        if self.kind == ReceiverKind::Webhook && secret.is_empty() && target.stored.is_none() {
+        if self.kind == ReceiverKind::Webhook && secret.is_empty() && stored.is_none() {
             return Err(EntryProblem::new("secret", NOT_STORED));
         }
         self.check_username()?;
 
         let urls = self.urls.iter().map(|url| match url {
             Url::Text(text) => Ok(text.clone()),
-            Url::Secret(secret) => {
-                read(Some(secret), "urls", directory).map(|url| url.trim().to_owned())
-            }
+            Url::Secret(secret) => read(Some(secret), "urls").map(|url| url.trim().to_owned()),
         });
         let receiver = NotificationReceiver {
-            name: target.name.to_owned(),
+            name: name.to_owned(),
             kind: self.kind.to_message().into(),
             urls: urls.collect::<Result<_, _>>()?,
             min_severity: self.min_severity.unwrap_or(Severity::Info).name().to_owned(),
             regions: self.regions.clone(),
-            selector: super::selector_of(self.clusters.clone(), self.selector.clone())?,
+            selector: selector_of(self.clusters.clone(), self.selector.clone())?,
             repeat: self.repeat.and_then(Duration::to_message),
             email_from: self.email_from.clone(),
             email_to: self.email_to.clone(),
@@ -238,10 +185,10 @@ impl Receiver {
 
         let texts = ReceiverCredentials {
             username: self.username.clone(),
-            password: read(self.password.as_ref(), "password", directory)?,
-            token: read(self.bearer_token.as_ref(), "bearer_token", directory)?,
-            routing_key: read(self.routing_key.as_ref(), "routing_key", directory)?,
-            headers: vec![read(self.headers.as_ref(), "headers", directory)?],
+            password: read(self.password.as_ref(), "password")?,
+            token: read(self.bearer_token.as_ref(), "bearer_token")?,
+            routing_key: read(self.routing_key.as_ref(), "routing_key")?,
+            headers: vec![read(self.headers.as_ref(), "headers")?],
         };
         Ok(SetReceiverRequest {
             if_version: String::new(),
@@ -249,8 +196,8 @@ impl Receiver {
             secret,
             new_secret: false,
             replace: true,
-            credentials: Some(credentials::trimmed(texts)),
-            reset_credentials: !self.keeps_credentials(target.stored)?,
+            credentials: Some(trimmed(texts)),
+            reset_credentials: !self.keeps_credentials(stored)?,
         })
     }
 
@@ -290,14 +237,4 @@ impl Receiver {
         }
         Ok(true)
     }
-}
-
-/// Empty if the secret is absent or stored.
-fn read(
-    secret: Option<&Secret>,
-    field: &str,
-    directory: &Directory,
-) -> Result<String, EntryProblem> {
-    let Some(secret) = secret else { return Ok(String::new()) };
-    Ok(secret.read(field, directory)?.unwrap_or_default())
 }

@@ -11,18 +11,18 @@ use serde::{Deserialize, Serialize};
 /// In whole milliseconds, as the server stores it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct Duration(u64);
+pub struct Duration(u64);
 
 impl Duration {
     fn new(exact: std::time::Duration) -> Duration {
         Duration(saturating_cast::<u64>(exact.as_nanos().div_ceil(1_000_000)))
     }
 
-    pub(super) fn from_message(message: Option<prost_types::Duration>) -> Option<Duration> {
+    pub fn from_message(message: Option<prost_types::Duration>) -> Option<Duration> {
         message?.try_into().ok().map(Duration::new)
     }
 
-    pub(super) fn to_message(self) -> Option<prost_types::Duration> {
+    pub fn to_message(self) -> Option<prost_types::Duration> {
         std::time::Duration::from_millis(self.0).try_into().ok()
     }
 }

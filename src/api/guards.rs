@@ -1,0 +1,158 @@
+//! The effects of a change that lock people out. Every plan has them, so commands, `apply`, the console
+//! and the JSON API warn alike.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use muster_identity::connectors::job::JOB_DOMAIN;
+use muster_log::Account;
+use muster_proto::v1::{Effect, EffectKind};
+use muster_state::State;
+use muster_state::auth::bindings::Resource;
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
+use muster_state::auth::user_name::UserName;
+use muster_state::identity::addresses::current_address;
+
+use crate::dry_run::DryRun;
+use crate::effects::named;
+
+/// Users that an effect names.
+const USERS_MAX: usize = 3;
+
+/// The logins that need an OIDC client.
+#[derive(Clone, Debug)]
+pub(crate) enum Logins {
+    AtMuster,
+    AtCluster(String),
+}
+
+impl fmt::Display for Logins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Logins::AtMuster => f.write_str("the logins at Muster"),
+            Logins::AtCluster(id) => write!(f, "the logins at the cluster {id}"),
+        }
+    }
+}
+
+/// By the IDs of the clients.
+pub(crate) fn needed_clients(state: &State) -> BTreeMap<&str, Logins> {
+    let mut needed = BTreeMap::new();
+    for (id, cluster) in state.fleet().iter().filter(|(id, it)| !it.is_own_registration(id)) {
+        let linked = state.management().clusters().get(id).into_iter().flat_map(|it| &it.clients);
+        for client in linked.map(String::as_str).chain([cluster.client_id()]) {
+            needed.insert(client, Logins::AtCluster(id.to_owned()));
+        }
+    }
+    if let Some(login) = state.auth().configuration() {
+        needed.insert(login.client_id.as_str(), Logins::AtMuster);
+    }
+    needed
+}
+
+pub(crate) fn effects(run: &DryRun<'_>) -> Vec<Effect> {
+    let (before, after) = (run.before, &run.after);
+    let mut effects = broken_clients(before, after);
+    for id in deleted_connectors(before, after) {
+        let accounts = run.search.scan(before.accounts().accounts_at(id));
+        let leaving = accounts.filter(|account| !before.people().has_other_account(account));
+        let principals: Vec<String> = leaving.filter_map(user_of).take(USERS_MAX).collect();
+        if !principals.is_empty() {
+            effects.push(Effect { principals, ..named(EffectKind::ConnectorLoginsEnd, id) });
+        }
+    }
+    effects.extend(last_administrator(before, after));
+    effects
+}
+
+/// The deleted connector at which the caller has all its accounts.
+pub(crate) fn deleted_own_connector<'a>(run: &'a DryRun<'_>) -> Option<&'a str> {
+    let caller = run.caller_subject().filter(|name| UserName::is_user(name))?;
+    deleted_connectors(run.before, &run.after).find(|id| {
+        run.before.accounts().accounts_at(id).any(|account| {
+            user_of(account).is_some_and(|user| user == caller)
+                && !run.before.people().has_other_account(account)
+        })
+    })
+}
+
+fn deleted_connectors<'a>(before: &'a State, after: &State) -> impl Iterator<Item = &'a str> {
+    let ids = before.identity().connectors().iter().map(|it| it.id.as_str());
+    ids.filter(|id| after.identity().connectors().get(id).is_none())
+}
+
+fn broken_clients(before: &State, after: &State) -> Vec<Effect> {
+    let remaining = after.identity().clients();
+    let broken = before.identity().clients().iter().filter(|old| {
+        let new = remaining.get(&old.id);
+        new.is_none_or(|new| old.redirect_uris.iter().any(|uri| !new.redirect_uris.contains(uri)))
+    });
+    let broken: Vec<_> = broken.collect();
+    if broken.is_empty() {
+        return Vec::new();
+    }
+
+    let mut needed = needed_clients(before);
+    let effects = broken.into_iter().filter_map(|client| {
+        let effect = named(EffectKind::ClientLoginsEnd, &client.id);
+        match needed.remove(client.id.as_str())? {
+            Logins::AtCluster(id) => Some(Effect { clusters: 1, ids: vec![id], ..effect }),
+            Logins::AtMuster => {
+                let uri = &before.auth().configuration()?.redirect_uri;
+                let works =
+                    remaining.get(&client.id).is_some_and(|it| it.redirect_uris.contains(uri));
+                (!works).then_some(effect)
+            }
+        }
+    });
+    effects.collect()
+}
+
+/// If an administrator has an account, such a person must remain, because a mistyped group has no members.
+fn last_administrator(before: &State, after: &State) -> Option<Effect> {
+    let (old, new) = (human_administrators(before), human_administrators(after));
+    let keeps_connectors = deleted_connectors(before, after).next().is_none();
+    if old.is_empty() || (old.is_subset(&new) && keeps_connectors) {
+        return None;
+    }
+
+    let has_account = |holders: &BTreeSet<&str>, state: &State| {
+        let connectors = before.identity().connectors().iter();
+        let kept = connectors.filter(|it| state.identity().connectors().get(&it.id).is_some());
+        kept.flat_map(|it| before.accounts().accounts_at(&it.id)).any(|it| is_among(it, holders))
+    };
+    let remains = if has_account(&old, before) {
+        has_account(&new, after)
+    } else {
+        !new.is_empty()
+            && (keeps_connectors || after.identity().connectors().iter().next().is_some())
+    };
+    let principals = old.into_iter().map(str::to_owned).collect();
+    (!remains).then(|| Effect { principals, ..named(EffectKind::LastAdministratorEnds, "") })
+}
+
+/// The principals with `clusterAdmin`, except for robots and jobs.
+fn human_administrators(state: &State) -> BTreeSet<&str> {
+    let all = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
+    let administrators = all.filter(|(_, roles)| roles.iter().any(|it| it.name == "clusterAdmin"));
+    let is_human = |name: &&str| {
+        name.starts_with(GROUP_PREFIX) || *name == ALL_CLUSTER_USERS || is_person(name)
+    };
+    administrators.map(|(name, _)| &**name).filter(is_human).collect()
+}
+
+fn is_person(principal: &str) -> bool {
+    UserName::is_user(principal) && !principal.ends_with(JOB_DOMAIN)
+}
+
+fn is_among(account: &Account, holders: &BTreeSet<&str>) -> bool {
+    let Some(user) = user_of(account).filter(|user| is_person(user)) else { return false };
+    let mut groups = account.groups.iter().map(|group| format!("{GROUP_PREFIX}{group}"));
+    holders.contains(user.as_str())
+        || holders.contains(ALL_CLUSTER_USERS)
+        || groups.any(|group| holders.contains(group.as_str()))
+}
+
+fn user_of(account: &Account) -> Option<String> {
+    current_address(account).map(|address| UserName::of_address(&address.email).into_principal())
+}

@@ -1,0 +1,159 @@
+//! The server's side of `muster apply`, `diff` and `export`.
+//!
+//! The [planner](planner) compares each entry with the state, and runs the commands for the differences on
+//! a copy. It runs them as the server itself, so a plan does not depend on who asks. Those commands are the
+//! steps that are then [written](write) in the name of the caller.
+
+mod change;
+mod client;
+mod cluster;
+mod connector;
+mod maintenance;
+mod planner;
+mod policy;
+mod receiver;
+mod role_binding;
+mod section;
+mod write;
+
+use std::collections::BTreeMap;
+
+use muster_proto::v1::{
+    ApplyConfigurationRequest, ApplyConfigurationResponse, Configuration, ConfigurationPlan,
+    ConfigurationSection, ExportConfigurationRequest, ExportConfigurationResponse,
+    PlanConfigurationRequest,
+};
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::State;
+use muster_views::configuration::{
+    Client, Cluster, Connector, Maintenance, Policy, Receiver, RoleBinding, SECTIONS,
+};
+use tonic::Status;
+
+use self::planner::{Mode, Planned, Planner};
+use self::section::Section;
+use super::ManagementService;
+use crate::dry_run::DryRun;
+use crate::repetition;
+use crate::services::identity::IdentityService;
+
+pub(super) async fn plan(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: PlanConfigurationRequest,
+) -> Result<ConfigurationPlan, Status> {
+    let mode = if request.preview { Mode::Preview } else { Mode::Apply };
+    let mut planned = service.plan_files(&call, &state, request.configuration, mode).await?;
+    // A plan confirms a guessed secret, and makes the server contact a provider.
+    if planned.uses_secrets {
+        call.origin.set_action("configuration".to_owned());
+    } else {
+        call.origin.set_plain_read();
+    }
+    Box::pin(connector::test_at_providers(&state, &mut planned)).await;
+    Ok(planned.plan)
+}
+
+pub(super) async fn apply(
+    service: &ManagementService,
+    mut call: Call,
+    state: State,
+    request: ApplyConfigurationRequest,
+) -> Result<ApplyConfigurationResponse, Status> {
+    let ApplyConfigurationRequest { configuration, digest } = request;
+    if digest.is_empty() {
+        return Err(required("ApplyConfigurationRequest", "digest"));
+    }
+    // The digest stands for the request, whose own digest would allow guessing its secrets.
+    if let Some(response) = repetition::first_response(&mut call, &state, &digest) {
+        return Ok(response);
+    }
+
+    let Planned { plan, steps, .. } =
+        service.plan_files(&call, &state, configuration, Mode::Apply).await?;
+    if plan.digest != digest || !plan.problems.is_empty() {
+        return Err(Status::aborted("the plan is no longer the one shown, nothing was changed"));
+    }
+    if !plan.refusals.is_empty() {
+        return Err(Status::failed_precondition(plan.refusals.join("; ")));
+    }
+    let call = repetition::with_response(call, &ApplyConfigurationResponse {});
+    Box::pin(write::write(service.server, call, &state, steps)).await?;
+    Ok(ApplyConfigurationResponse {})
+}
+
+pub(super) async fn export(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: ExportConfigurationRequest,
+) -> Result<ExportConfigurationResponse, Status> {
+    let names = request.sections;
+    check_names(names.iter())?;
+    let identity = service.identity();
+    let export = move |run: &mut DryRun<'_>| {
+        let sections = [
+            export_section::<Cluster>(run, &identity, &names)?,
+            export_section::<Policy>(run, &identity, &names)?,
+            export_section::<Receiver>(run, &identity, &names)?,
+            export_section::<Maintenance>(run, &identity, &names)?,
+            export_section::<RoleBinding>(run, &identity, &names)?,
+            export_section::<Connector>(run, &identity, &names)?,
+            export_section::<Client>(run, &identity, &names)?,
+        ];
+        Ok(ExportConfigurationResponse { sections: sections.into_iter().flatten().collect() })
+    };
+    service.admission.dry_run(&call, &state, export).await
+}
+
+fn export_section<K: Section>(
+    run: &DryRun<'_>,
+    identity: &IdentityService,
+    names: &[String],
+) -> Result<Option<ConfigurationSection>, Status> {
+    let is_named = names.iter().any(|name| name == K::SECTION);
+    if !is_named && !names.is_empty() {
+        return Ok(None);
+    }
+    match run.check_access(K::READ) {
+        Ok(()) => (),
+        // Without auth, the server cannot have such entries.
+        Err(_) if !is_named && !run.before.auth().is_on() => return Ok(None),
+        Err(denial) => return Err(CallError::Rejected(denial).into()),
+    }
+
+    let all = K::list(run, identity, None)?;
+    let own = all.iter().filter(|(_, stored)| K::is_declarable(stored));
+    let entries: BTreeMap<_, _> = own.map(|(name, stored)| (name, K::exported(stored))).collect();
+    let json = serde_json::to_string(&entries).map_err(|it| Status::internal(it.to_string()))?;
+    Ok(Some(ConfigurationSection { name: K::SECTION.to_owned(), json }))
+}
+
+fn check_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Status> {
+    if names.all(|name| SECTIONS.contains(&name.as_str())) {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!("a section must be one of {}", SECTIONS.join(", "))))
+}
+
+impl ManagementService {
+    fn identity(&self) -> IdentityService {
+        IdentityService { server: self.server, admission: self.admission.clone() }
+    }
+
+    async fn plan_files(
+        &self,
+        call: &Call,
+        state: &State,
+        files: Option<Configuration>,
+        mode: Mode,
+    ) -> Result<Planned, Status> {
+        let files = files.ok_or_else(|| required("the request", "configuration"))?;
+        check_names(files.sections.iter().map(|section| &section.name))?;
+        let identity = self.identity();
+        let plan = move |run: &mut DryRun<'_>| Planner::new(run, &identity, &files, mode).plan();
+        self.admission.dry_run(call, state, plan).await
+    }
+}

@@ -1,0 +1,375 @@
+//! Compares all sections with the state, and finds the steps and their effects.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use muster_identity::validation::CheckedConnector;
+use muster_log::{Command, ConfirmPolicies};
+use muster_proto::v1::{
+    ChangeAction, Configuration, ConfigurationPlan, ConfigurationSecret, EffectKind, Effects,
+    EntryChange, EntryRemark,
+};
+use muster_replica::CallError;
+use muster_state::level::Feature;
+use muster_state::rpcs::{ACCESS_READ, FLEET_READ};
+use muster_views::configuration::{
+    Client, Cluster, Connector, EntryProblem, Kind, Maintenance, Policy, Receiver, RoleBinding,
+    SECTIONS,
+};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tonic::{Code, Status};
+
+use super::change::{Change, Outcome};
+use super::section::{Context, Secrets, Section};
+use super::write;
+use crate::coverage::{all_gaps, unknown_id};
+use crate::dry_run::DryRun;
+use crate::guards;
+use crate::services::identity::IdentityService;
+
+/// The kind of the change that confirms the policies after a restore.
+const RESTORED: &str = "restored";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The caller needs the roles for all changes.
+    Apply,
+    /// It suffices that the caller may read who has access.
+    Preview,
+}
+
+#[derive(Default)]
+pub(super) struct Planned {
+    pub(super) plan: ConfigurationPlan,
+    pub(super) steps: Vec<Command>,
+    pub(super) connectors: Vec<CheckedConnector>,
+    pub(super) uses_secrets: bool,
+}
+
+pub(super) struct Planner<'a, 'run> {
+    run: &'a mut DryRun<'run>,
+    identity: &'a IdentityService,
+    files: &'a Configuration,
+    mode: Mode,
+    /// By section and name.
+    secrets: BTreeMap<(&'a str, &'a str), Vec<&'a ConfigurationSecret>>,
+    reported: BTreeMap<&'a str, Vec<String>>,
+    /// Whether the plan has an entry that the caller may only read.
+    is_preview: bool,
+    planned: Planned,
+}
+
+impl<'a, 'run> Planner<'a, 'run> {
+    pub(super) fn new(
+        run: &'a mut DryRun<'run>,
+        identity: &'a IdentityService,
+        files: &'a Configuration,
+        mode: Mode,
+    ) -> Self {
+        let mut secrets = BTreeMap::<_, Vec<_>>::new();
+        for secret in &files.secrets {
+            secrets
+                .entry((secret.section.as_str(), secret.name.as_str()))
+                .or_default()
+                .push(secret);
+        }
+        let mut reported = BTreeMap::<_, Vec<_>>::new();
+        for attribute in &files.reported {
+            reported.entry(attribute.cluster.as_str()).or_default().push(attribute.key.clone());
+        }
+        run.plan_files();
+        let planned = Planned::default();
+        Planner { run, identity, files, mode, secrets, reported, is_preview: false, planned }
+    }
+
+    pub(super) fn plan(mut self) -> Result<Planned, Status> {
+        self.section::<Cluster>()?;
+        let policies = self.section::<Policy>()?;
+        let receivers = self.section::<Receiver>()?;
+        self.section::<Maintenance>()?;
+        self.section::<Connector>()?;
+        self.section::<Client>()?;
+        self.section::<RoleBinding>()?;
+
+        let of_policies = policies.iter().flat_map(BTreeMap::values).map(|it| &it.clusters);
+        let of_receivers = receivers.iter().flat_map(BTreeMap::values).map(|it| &it.clusters);
+        let mut ids: Vec<&String> = of_policies.chain(of_receivers).flatten().flatten().collect();
+        ids.sort();
+        ids.dedup();
+        let unknown =
+            self.run.search.scan(ids.into_iter()).filter_map(|id| unknown_id(self.run.before, id));
+        self.planned.plan.shortfalls.extend(unknown);
+
+        if policies.is_some() {
+            self.confirm_restored_policies()?;
+        } else if self.files.prune {
+            self.name_policies_of_other_files();
+        }
+        self.finish()
+    }
+
+    /// Returns the entries, if the files have the section.
+    fn section<K: Section>(&mut self) -> Result<Option<BTreeMap<String, K>>, Status> {
+        let Some(given) = self.files.sections.iter().find(|it| it.name == K::SECTION) else {
+            return Ok(None);
+        };
+        let entries: BTreeMap<String, K> = serde_json::from_str(&given.json).map_err(|error| {
+            let error = muster_text::parse_error::json(&error);
+            Status::invalid_argument(format!("the section {} is invalid: {error}", K::SECTION))
+        })?;
+        if !self.may_preview() {
+            self.run.check_access(K::READ).map_err(CallError::Rejected)?;
+        }
+        let stored = K::list(self.run, self.identity, Some(&entries))?;
+
+        // Deletions make room below the limits. But if others can see the state between two steps, a
+        // replacement must exist first.
+        let is_atomic = self.run.before.has(Feature::AtomicChanges);
+        if is_atomic {
+            self.plan_undeclared(&entries, &stored)?;
+        }
+        for (name, entry) in self.run.search.scan(entries.iter()) {
+            self.plan_entry(name, entry, stored.get(name))?;
+        }
+        if !is_atomic {
+            self.plan_undeclared(&entries, &stored)?;
+        }
+        Ok(Some(entries))
+    }
+
+    fn may_preview(&self) -> bool {
+        self.mode == Mode::Preview
+            && self.run.before.auth().is_on()
+            && self.run.check_access(ACCESS_READ).is_ok()
+    }
+
+    /// Whether the caller gets only a preview of a change in this section.
+    fn authorize<K: Section>(&mut self) -> Result<bool, Status> {
+        match self.run.check_access(K::CHANGE) {
+            Ok(()) => Ok(false),
+            Err(_) if self.may_preview() => {
+                self.is_preview = true;
+                Ok(true)
+            }
+            Err(denial) => Err(CallError::Rejected(denial).into()),
+        }
+    }
+
+    fn plan_entry<K: Section>(
+        &mut self,
+        name: &str,
+        entry: &K,
+        stored: Option<&K::Stored>,
+    ) -> Result<(), Status> {
+        if stored.is_some_and(|stored| entry.is_export_of(stored)) {
+            self.planned.plan.unchanged += 1;
+            return Ok(());
+        }
+
+        let is_preview = self.authorize::<K>()?;
+        self.planned.uses_secrets |= K::HAS_SECRETS && !is_preview;
+        let checkpoint = self.run.checkpoint();
+        let mut context = Context {
+            run: self.run,
+            identity: self.identity,
+            files: self.files,
+            is_preview,
+            secrets: Secrets(self.secrets.get(&(K::SECTION, name)).map_or(&[], Vec::as_slice)),
+            reported: self.reported.get(name).map_or(&[], Vec::as_slice),
+            connectors: &mut self.planned.connectors,
+        };
+        let outcome = entry.plan(&mut context, name, stored);
+        if !matches!(&outcome, Ok(Outcome::Change(change)) if !change.fields.is_empty()) {
+            self.run.return_to(checkpoint);
+        }
+
+        let action = if stored.is_some() { ChangeAction::Update } else { ChangeAction::Create };
+        let (field, text) = match outcome {
+            Ok(outcome) => {
+                self.add::<K>(name, action, outcome);
+                return Ok(());
+            }
+            Err(EntryProblem::Field(field, text)) => (field, text),
+            Err(EntryProblem::Server(status)) if status.code() == Code::Unavailable => {
+                return Err(*status);
+            }
+            Err(EntryProblem::Server(status)) => (String::new(), status.message().to_owned()),
+        };
+        self.planned.plan.problems.push(EntryRemark { field, ..remark::<K>(name, text) });
+        Ok(())
+    }
+
+    /// Prunes the stored entries that the files do not have, or only names them.
+    fn plan_undeclared<K: Section>(
+        &mut self,
+        entries: &BTreeMap<String, K>,
+        all: &BTreeMap<String, K::Stored>,
+    ) -> Result<(), Status> {
+        for (name, stored) in all {
+            if entries.contains_key(name) || !K::is_declarable(stored) {
+                continue;
+            }
+            if self.files.prune {
+                let outcome = K::prune(self.run, name, stored)?;
+                if matches!(outcome, Outcome::Change(_)) {
+                    self.authorize::<K>()?;
+                }
+                self.add::<K>(name, ChangeAction::Delete, outcome);
+            } else {
+                self.planned.plan.undeclared.push(remark::<K>(name, String::new()));
+            }
+        }
+        Ok(())
+    }
+
+    fn add<K: Kind>(&mut self, name: &str, action: ChangeAction, outcome: Outcome) {
+        let plan = &mut self.planned.plan;
+        match outcome {
+            Outcome::Skip(reason) => plan.skipped.push(remark::<K>(name, reason)),
+            Outcome::Missed(reason) => {
+                plan.shortfalls.push(format!("{}: {reason}", K::title(name)));
+                plan.skipped.push(remark::<K>(name, reason));
+            }
+            Outcome::Change(it) if it.fields.is_empty() && action != ChangeAction::Delete => {
+                plan.unchanged += 1;
+            }
+            Outcome::Change(change) => {
+                plan.changes.push(entry_change(K::NOUN, name, action, change))
+            }
+        }
+    }
+
+    /// After a restore, a change of the policies makes the agents give up their newer ones.
+    fn confirm_restored_policies(&mut self) -> Result<(), Status> {
+        let Some(restore) = self.run.before.management().unconfirmed_restore() else {
+            return Ok(());
+        };
+        let changes = &mut self.planned.plan.changes;
+        if restore.has_deferred_changes || changes.iter().any(|it| it.kind == Policy::NOUN) {
+            let [old, new] = [false, true].map(|it| serde_json::json!({ "confirmed": it }));
+            let change = Change::between(Some(&old), &new);
+            changes.push(entry_change(RESTORED, "policies", ChangeAction::Update, change));
+            self.run.execute(ConfirmPolicies {})?;
+        }
+        Ok(())
+    }
+
+    /// The last file with policies may have been deleted. Or they belong to another pipeline, so they stay.
+    fn name_policies_of_other_files(&mut self) {
+        if self.run.check_access(FLEET_READ).is_err() {
+            return;
+        }
+        let reason = "a file has declared it, but these files have no section `policies`: add \
+            `policies: {}` to delete it";
+        let policies = self.run.before.management().policies().iter().map(|it| &it.definition);
+        let declared = policies.filter(|policy| policy.is_declared);
+        let remarks = declared.map(|policy| remark::<Policy>(&policy.name, reason.to_owned()));
+        self.planned.plan.skipped.extend(remarks);
+    }
+
+    fn finish(mut self) -> Result<Planned, Status> {
+        let mut planned = mem::take(&mut self.planned);
+        let plan = &mut planned.plan;
+        plan.changes.sort_by_key(|it| {
+            (it.kind == RESTORED, it.action() == ChangeAction::Delete, position(&it.kind))
+        });
+        plan.skipped.sort_by_key(|it| position(&it.kind));
+        plan.undeclared.sort_by_key(|it| position(&it.kind));
+        if !plan.problems.is_empty() {
+            return Ok(planned);
+        }
+
+        let run = &mut *self.run;
+        if run.check_access(FLEET_READ).is_ok() {
+            run.warnings.extend(run.search.scan(all_gaps(&run.after)));
+        }
+        let mut effects = run.effects();
+        effects.effects.extend(guards::effects(run));
+        if !self.files.force {
+            plan.refusals = lockouts(run, &effects, self.mode);
+        }
+
+        planned.steps = write::steps(run);
+        plan.refusals.extend(write::obstacle(run, &planned.steps));
+        match write::authorize(run, &planned.steps) {
+            Err(status) if status.code() == Code::PermissionDenied && self.may_preview() => {
+                self.is_preview = true;
+            }
+            result => result?,
+        }
+
+        if self.is_preview {
+            let text =
+                "your roles allow only a preview, which does not show whether a secret changes";
+            effects.warnings.insert(0, text.to_owned());
+            effects.digest.clear();
+        } else {
+            let mut hash = Sha256::new().chain_update(&effects.digest);
+            for change in &plan.changes {
+                let lasting = EntryChange { notes: Vec::new(), ..change.clone() };
+                hash.update(lasting.encode_length_delimited_to_vec());
+            }
+            plan.digest = hash.finalize().to_vec();
+        }
+        plan.effects = Some(effects);
+        Ok(planned)
+    }
+}
+
+/// Says what the files must declare. Whoever only previews them may not be the one who applies them.
+fn lockouts(run: &DryRun<'_>, effects: &Effects, mode: Mode) -> Vec<String> {
+    let mut refusals = Vec::new();
+    for effect in &effects.effects {
+        if effect.kind() == EffectKind::LastAdministratorEnds {
+            refusals.push(format!(
+                "no person could administer Muster any more: declare clusterAdmin for {} under \
+                 role_bindings, and their connector under connectors",
+                effect.principals.join(" or ")
+            ));
+        } else if effect.kind() == EffectKind::OwnRolesEnd && mode == Mode::Apply {
+            refusals.push(format!(
+                "you would lose your own roles: declare {} for {}, or for one of your groups, under \
+                 role_bindings",
+                effect.roles.join(", "),
+                effect.name
+            ));
+        }
+    }
+    if mode == Mode::Apply
+        && let Some(connector) = guards::deleted_own_connector(run)
+    {
+        refusals
+            .push(format!("you could not sign in any more: declare {connector} under connectors"));
+    }
+    refusals
+}
+
+/// The order in which a plan lists the kinds.
+fn position(noun: &str) -> usize {
+    const NOUNS: [&str; SECTIONS.len()] = [
+        Cluster::NOUN,
+        Policy::NOUN,
+        Receiver::NOUN,
+        Maintenance::NOUN,
+        RoleBinding::NOUN,
+        Connector::NOUN,
+        Client::NOUN,
+    ];
+    NOUNS.iter().position(|it| *it == noun).unwrap_or_default()
+}
+
+fn remark<K: Kind>(name: &str, text: String) -> EntryRemark {
+    EntryRemark { kind: K::NOUN.to_owned(), name: name.to_owned(), field: String::new(), text }
+}
+
+fn entry_change(kind: &str, name: &str, action: ChangeAction, change: Change) -> EntryChange {
+    EntryChange {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        action: action.into(),
+        fields: change.fields.into_iter().map(Into::into).collect(),
+        notes: change.notes,
+        prunes: change.prunes,
+    }
+}

@@ -1,0 +1,77 @@
+//! The section `policies`.
+
+use std::collections::BTreeMap;
+
+use muster_log::{RemoveAccessPolicy, SetAccessPolicy};
+use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
+use muster_state::access::AccessRule;
+use muster_state::command::ReplicatedCommand as _;
+use muster_state::rpcs;
+use muster_views::configuration::{EntryProblem, Policy};
+use muster_views::fleet::rfc3339;
+use tonic::Status;
+
+use super::change::{Change, Outcome};
+use super::section::{Context, Section};
+use crate::dry_run::DryRun;
+use crate::services::identity::IdentityService;
+use crate::services::management::policies;
+
+impl Section for Policy {
+    const READ: AccessRule = rpcs::FLEET_READ;
+    const CHANGE: AccessRule = SetAccessPolicy::ACCESS;
+
+    type Stored = AccessPolicy;
+
+    fn list(
+        run: &DryRun<'_>,
+        _: &IdentityService,
+        _: Option<&BTreeMap<String, Policy>>,
+    ) -> Result<BTreeMap<String, AccessPolicy>, Status> {
+        let all = run.before.management().policies().iter();
+        Ok(all.map(|policy| (policy.definition.name.clone(), policy.message())).collect())
+    }
+
+    fn exported(stored: &AccessPolicy) -> Policy {
+        Policy::of(stored)
+    }
+
+    /// Exports of 0.12.0 have an empty selector, which is harmless while the entry changes nothing.
+    /// Delete this in 0.14.0.
+    fn is_export_of(&self, stored: &AccessPolicy) -> bool {
+        let exported = Policy::of(stored);
+        let of_0_12 = Policy { all: false, selector: Some(String::new()), ..exported.clone() };
+        *self == exported || (exported.all && *self == of_0_12)
+    }
+
+    fn plan(
+        &self,
+        context: &mut Context<'_, '_>,
+        name: &str,
+        stored: Option<&AccessPolicy>,
+    ) -> Result<Outcome, EntryProblem> {
+        let run = &mut *context.run;
+        let policy = self.to_message(name)?;
+        let request = SetPolicyRequest {
+            policy: Some(policy.clone()),
+            force: context.files.force,
+            ..SetPolicyRequest::default()
+        };
+        run.execute(policies::command(run.before, request)?)?;
+
+        let current = run.after.management().policies().get(name).map(|it| it.message());
+        if current.is_none() && stored.is_none() {
+            return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(policy.end))));
+        }
+        let new = Policy::of(&current.unwrap_or(policy));
+        Ok(Outcome::Change(Change::between(stored.map(Policy::of).as_ref(), &new)))
+    }
+
+    fn prune(run: &mut DryRun<'_>, name: &str, stored: &AccessPolicy) -> Result<Outcome, Status> {
+        if stored.end.is_some() && !stored.declared {
+            return Ok(Outcome::spare_temporary_entry());
+        }
+        run.execute(RemoveAccessPolicy { name: name.to_owned(), keep_newer: false })?;
+        Ok(Outcome::deletion())
+    }
+}

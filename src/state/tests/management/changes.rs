@@ -1,0 +1,51 @@
+//! Several changes in one log entry.
+
+use muster_log::{ApplyChanges, Command};
+use muster_state::level;
+
+use super::{World, command, format_reply};
+
+const NEW: &str = "policy new for=group:a roles=repoReader";
+
+/// Returns the reply, and the names of the policies afterward.
+fn apply(world: &mut World, steps: &[&str], caller: &str, version: &str) -> (String, Vec<String>) {
+    let mut entry = command(&format!("policies-confirm as={caller}"));
+    let step = |line: &&str| Command { kind: command(line).kind, ..Command::default() };
+    let changes = ApplyChanges {
+        steps: steps.iter().map(step).collect(),
+        if_version: version.to_owned(),
+        caller: entry.caller.clone(),
+        context: None,
+    };
+    entry.kind = Some(changes.into());
+    let reply = format_reply(&world.replica.apply(&entry));
+    let policies = world.replica.state.management().policies().iter();
+    (reply, policies.map(|it| it.definition.name.clone()).collect())
+}
+
+#[test]
+fn all_steps_take_effect_or_none() {
+    let mut world = World::at_level(level::NEWEST);
+    let outdated = world.replica.state.configuration_version();
+    world.check("policy old for=group:a roles=repoReader as=root => done");
+    let version = world.replica.state.configuration_version();
+
+    let rename = ["policy-remove old", NEW];
+    for (steps, caller, version) in [
+        (&["policy-remove old", NEW, "policy-remove unknown"][..], "root", &version),
+        (&rename, "member", &version),
+        (&rename, "root", &outdated),
+    ] {
+        let (reply, policies) = apply(&mut world, steps, caller, version);
+        assert!(reply.starts_with("rejected") && policies == ["old"], "{reply} {policies:?}");
+    }
+    assert_eq!(apply(&mut world, &rename, "root", &version), ("done".into(), vec!["new".into()]));
+}
+
+#[test]
+fn the_previous_level_has_no_such_entry() {
+    let mut world = World::at_level(level::FLOOR);
+    let version = world.replica.state.configuration_version();
+    let (reply, policies) = apply(&mut world, &[NEW], "root", &version);
+    assert!(reply.starts_with("rejected") && policies.is_empty(), "{reply}");
+}

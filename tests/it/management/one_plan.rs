@@ -1,0 +1,155 @@
+//! The server plans and writes the files of `muster apply` as a whole.
+
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{
+    ApplyConfigurationRequest, Configuration, ConfigurationSection, PlanConfigurationRequest,
+};
+use muster_state::{level, limits};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::administrator::Administrator;
+use crate::support::auth::{ROOT_TOKEN, with_token};
+use crate::support::cli::Cli;
+use crate::support::replicas::{Replicas, Setup, deferred_at};
+use crate::support::test_pachd::TestPachd;
+
+fn policies(prefix: &str, count: usize) -> Value {
+    let policy = json!({"all": true, "principals": ["group:g"], "roles": ["repoReader"]});
+    (0..count).map(|number| (format!("{prefix}-{number}"), policy.clone())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_policies_are_renamed_in_one_entry_with_a_record_for_each_step() {
+    let admin = Administrator::start().await;
+    for prefix in ["old", "new"] {
+        let files = json!({"policies": policies(prefix, limits::POLICIES_MAX)});
+        admin.write("all.json", &files.to_string());
+        admin.ok("apply -f all.json --prune --yes");
+    }
+    assert!(admin.ok("diff -f all.json --prune").contains("No changes"));
+
+    let records = admin.json("audit list --limit 0 --rpc RemovePolicy")["records"].clone();
+    let records = records.as_array().unwrap();
+    assert_eq!(records.len(), limits::POLICIES_MAX);
+    assert!(records.iter().all(|it| it["time"] == records[0]["time"]), "{records:?}");
+    admin.ok("audit verify");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_confirmed_plan_is_applied() {
+    let admin = Administrator::start().await;
+    let section =
+        ConfigurationSection { name: "policies".into(), json: policies("p", 1).to_string() };
+    let configuration =
+        Some(Configuration { sections: vec![section], prune: true, ..Configuration::default() });
+    let mut client = ManagementClient::new(admin.replicas.client(0).channel);
+    let request = PlanConfigurationRequest { configuration: configuration.clone(), preview: false };
+    let plan = client.plan_configuration(with_token(request, ROOT_TOKEN)).await.unwrap();
+
+    admin.ok("policy create unseen --all --group ops --role debugger --yes");
+    let request = ApplyConfigurationRequest { configuration, digest: plan.into_inner().digest };
+    let refused = client.apply_configuration(with_token(request, ROOT_TOKEN)).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Aborted);
+    let stored = admin.ok("export policies");
+    assert!(stored.contains("unseen") && !stored.contains("p-0"), "{stored}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_previews_without_secrets_and_learns_nothing_about_them() {
+    let admin = Administrator::start().await;
+    let files = |url: &str, name: &str| {
+        let secret = json!({"file": "secret"});
+        let config = json!({"username": "u", "password": secret});
+        let files = json!({
+            "policies": policies(name, 1),
+            "receivers": {name: {"kind": "slack", "urls": [url], "bearer_token": secret}},
+            "connectors": {name: {"name": "Mock", "type": "mockPassword", "config": config}},
+            "clients": {name: {"name": "App", "secret": secret}},
+        });
+        admin.write("all.json", &files.to_string());
+    };
+    admin.write("secret", "right");
+    files("https://chat.example/right", "a");
+    admin.ok("apply -f all.json --yes");
+
+    admin.with_roles("accessViewer", || {
+        let right = admin.run("diff -f all.json");
+        assert!(right.code == 0 && right.err.contains("only a preview"), "{right:?}");
+        admin.write("secret", "wrong");
+        files("https://chat.example/wrong", "a");
+        let wrong = admin.run("diff -f all.json");
+        assert_eq!((wrong.out, wrong.err), (right.out, right.err));
+
+        std::fs::remove_file(admin.cli.home().join("secret")).unwrap();
+        files("https://chat.example/right", "b");
+        let new = admin.run("diff -f all.json");
+        assert!(new.code == 1 && new.out.contains("Plan: 4 to create"), "{new:?}");
+        admin.fails("apply -f all.json --yes", 1, "not authorized");
+    });
+    admin.with_roles("fleetViewer", || admin.fails("diff -f all.json", 2, "not authorized"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_writer_has_the_same_guard() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    admin.ok(&format!("cluster create a --cluster {} --yes", pachd.address));
+    admin.write("client.yaml", "{id: a, redirect_uris: ['https://other.example']}");
+    for command in ["idp delete-client a", "idp update-client --config client.yaml"] {
+        admin.fails(command, 2, "Logins fail, because they need the client a");
+    }
+    admin.ok("idp delete-client a --yes");
+
+    admin.ok("auth set enterprise clusterAdmin group:admins");
+    admin.write("roles.yaml", "role_bindings: {'robot:ci': [clusterAdmin]}");
+    for command in ["diff -f roles.yaml --prune", "apply -f roles.yaml --prune --yes"] {
+        admin.fails(command, 2, "declare clusterAdmin for group:admins");
+    }
+    admin.fails("auth set enterprise none group:admins", 0, "No person can administer Muster");
+    admin.ok("auth set enterprise clusterAdmin group:admins");
+    admin.ok("apply -f roles.yaml --prune --yes --force");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_and_commands_keep_to_their_own_entries() {
+    let admin = Administrator::start().await;
+    admin.ok("silence create upgrade -l team=hr --at 2097-01-01 --for 1h --yes");
+    admin.write("all.yaml", "maintenance: {upgrade: {selector: team=lab, end: 2098-01-01}}");
+    admin.fails("apply -f all.yaml --yes", 7, "was created outside the files");
+    assert!(admin.ok("export maintenance").contains("team=hr"));
+
+    admin.write("all.json", &json!({"policies": policies("p", 1)}).to_string());
+    admin.ok("apply -f all.json --yes");
+    let plan = admin.ok("policy update p-0 --description edited --dry-run");
+    assert!(plan.contains("the next muster apply restores it"), "{plan}");
+
+    for selector in ["''", "' '", ""] {
+        let grant = "principals: ['group:interns'], roles: [clusterAdmin]";
+        admin.write("all.yaml", &format!("policies:\n  p-0: {{{grant}, selector: {selector} }}"));
+        admin.fails("apply -f all.yaml --yes", 2, "all: true");
+    }
+    admin.fails("silence create everything --selector= --for 1h", 2, "--all");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn before_the_finalization_no_halfway_state_grants_a_role() {
+    let env = deferred_at(level::FLOOR);
+    let replicas = Replicas::start_with(1, Setup { env, ..Setup::default() });
+    replicas.client(0).activate(&crate::support::authority::code()).await.unwrap();
+    let admin = Administrator { cli: Cli::connected(&replicas.pachd_address(0)), replicas };
+    admin.ok("license add-cluster --id a --address grpc://a.example:30650");
+    let files = |team: &str, role: &str| {
+        let policy = json!({"selector": "team=hr", "principals": ["group:g"], "roles": [role]});
+        let files =
+            json!({"clusters": {"a": {"labels": {"team": team}}}, "policies": {"p": policy}});
+        admin.write("all.json", &files.to_string());
+    };
+
+    files("lab", "clusterAdmin");
+    admin.ok("apply -f all.json --yes");
+    files("hr", "repoReader");
+    admin.fails("apply -f all.json --yes", 2, "would briefly apply to a");
+    admin.ok("upgrade finalize --yes");
+    admin.ok("apply -f all.json --yes");
+}
