@@ -49,7 +49,7 @@ impl Lockout {
             }
             Lockout::UnverifiedAccount { .. } => {
                 "Verify the address at the provider, and sign in again. If users cannot choose their \
-                 addresses there, set insecureSkipEmailVerified: true in the connector."
+                 addresses there, set trustAddresses: true in the connector."
             }
             Lockout::SharedAddress { .. } => {
                 "Give each entry its own address, or leave the others out with userSearch.filter."

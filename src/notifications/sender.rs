@@ -416,8 +416,9 @@ async fn check_success(
         Err(error) => return Err(SendError::unavailable(describe(&error))),
     };
     let body = String::from_utf8_lossy(&body);
-    // The type alone is no proof, because Slack and many web frameworks send a plain `ok` as HTML.
-    if (claims_html && body.contains('<')) || body.trim_start().starts_with('<') {
+    // Many services accept with a line of HTML, but a sign-in page is a whole document.
+    let lower_case = body.to_ascii_lowercase();
+    if lower_case.contains("<!doctype") || lower_case.contains("<html") {
         return Err(web_page());
     }
 

@@ -238,6 +238,10 @@ pub enum Feature {
     ClusterLogins,
     /// One log entry can make all changes of `muster apply`.
     AtomicChanges,
+    /// An address without a lock can be released to a next owner, with its roles.
+    InheritedRoles,
+    /// Ending all sessions of a user also revokes the user's tokens in the clusters.
+    ClusterSignOuts,
 }
 
 impl Feature {
@@ -330,7 +334,9 @@ impl Feature {
             Self::OwnRows
             | Self::ListedUnknownClusters
             | Self::ClusterLogins
-            | Self::AtomicChanges => 13,
+            | Self::AtomicChanges
+            | Self::InheritedRoles
+            | Self::ClusterSignOuts => 13,
         }
     }
 }

@@ -10,7 +10,7 @@
 //! license enterprise quarantine unknown_clusters auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
-//! registration idempotency restore carry_over clock_reset rehearsal comparison invariants
+//! registration idempotency restore carry_over changes clock_reset rehearsal comparison invariants
 //! ```
 //!
 //! A command belongs to the last subject that it needs. Rules that several commands share borrow

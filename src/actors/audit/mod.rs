@@ -39,6 +39,8 @@ pub enum LoginProblem {
     Failed,
     /// The user got no groups, because there are too many for the identity provider's tokens.
     GroupsOverage,
+    /// The address has passed to another person, and still has roles.
+    InheritedRoles,
 }
 
 pub struct AuditActor {
@@ -91,6 +93,7 @@ impl Auditor {
         let refusal = match problem {
             LoginProblem::Failed => "IDENTITY_PROVIDER_FAILED",
             LoginProblem::GroupsOverage => "GROUPS_OVERAGE",
+            LoginProblem::InheritedRoles => "ADDRESS_HAS_ROLES",
         };
         self.enqueue(&ServedCall {
             caller: None,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use muster_backup::{BackupError, BackupKind, BackupName, BackupStore};
+use muster_backup::{BackupError, BackupKind, BackupName, BackupStore, StoredBackup};
 use muster_state::State;
 use muster_system::saturating_cast;
 use tokio::time::Instant;
@@ -44,27 +44,30 @@ impl Changes {
 }
 
 impl Backups {
-    /// Writes and verifies the backup. Returns its name, which has its index.
+    /// Writes and verifies the backup. Its name has its index.
     pub(super) async fn back_up_changes(
         &self,
         store: &BackupStore,
-    ) -> Result<BackupName, BackupError> {
+    ) -> Result<StoredBackup, BackupError> {
         let (index, content) = self.snapshot().await?;
         let name = BackupName::new(self.group(), self.now(), BackupKind::Change(index));
         store.write(name, content.into()).await?;
-        if let Err(error) = store.load(name).await {
-            // Each retry would otherwise leave one more file, and a restore would choose it.
-            if error.is_damage() {
-                drop(store.delete(name).await);
+        let bytes = match store.load_with_size(name).await {
+            Ok((_, bytes)) => bytes,
+            Err(error) => {
+                // Each retry would otherwise leave one more file, and a restore would choose it.
+                if error.is_damage() {
+                    drop(store.delete(name).await);
+                }
+                return Err(error);
             }
-            return Err(error);
-        }
+        };
         tracing::info!(%name, "changes backed up");
 
         if let Err(error) = self.delete_earlier_changes(store).await {
             tracing::debug!(%error, "cannot delete an earlier backup of changes yet");
         }
-        Ok(name)
+        Ok(StoredBackup { name, bytes, written: self.server.replica.time() })
     }
 
     async fn delete_earlier_changes(&self, store: &BackupStore) -> Result<(), BackupError> {

@@ -83,6 +83,8 @@ struct Retry {
 struct StoreStatus {
     /// The last backup that this replica has verified.
     verified: Option<VerifiedBackup>,
+    /// The last backup of changes that this replica has written and read back.
+    verified_change: Option<StoredBackup>,
     /// The highest log index of the backups that this replica has verified.
     saved_index: u64,
     /// The backups that this process has written, or has compared with the log.
@@ -332,20 +334,32 @@ impl Backups {
         }
 
         let due = self.due_after(newest, store_status.verified, wanted_since);
-        if let Some(seconds) = due.or(replacement) {
-            let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
-            let verified = self.write(&store, name).await?;
-            backups.push(verified.stored);
-            store_status.compared.insert(name);
-            store_status.note_verified(verified);
+        let write = async {
+            if let Some(seconds) = due.or(replacement) {
+                let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
+                let verified = self.write(&store, name).await?;
+                backups.push(verified.stored);
+                store_status.compared.insert(name);
+                store_status.note_verified(verified);
+            }
+            if due_change.is_some_and(|index| index > store_status.saved_index) {
+                let stored = self.back_up_changes(&store).await?;
+                store_status.compared.insert(stored.name);
+                store_status.saved_index = stored.name.kind.index().unwrap_or_default();
+                store_status.verified_change = Some(stored);
+            }
+            Ok(())
+        };
+        let written = write.await;
+
+        // A full destination needs the deletion most. The retention keeps the newest backup, which
+        // must then be known to be good.
+        let is_newest_good =
+            store_status.verified.map(|it| it.stored.name) == backups.last().map(|it| it.name);
+        if written.is_ok() || is_newest_good {
+            self.delete_expired(&store, &backups, store_status).await;
         }
-        if due_change.is_some_and(|index| index > store_status.saved_index) {
-            let name = self.back_up_changes(&store).await?;
-            store_status.compared.insert(name);
-            store_status.saved_index = name.kind.index().unwrap_or_default();
-        }
-        self.delete_expired(&store, &backups, store_status).await;
-        Ok(())
+        written
     }
 
     /// Opens and lists the destination. If that hangs, a problem is reported long before the

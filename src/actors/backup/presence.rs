@@ -181,7 +181,8 @@ impl Handler<CheckPresence> for BackupActor {
         }
 
         let previous = self.presence.examined;
-        let verified = self.store_status.verified.map(|it| it.stored);
+        let verified = self.store_status.verified.map(|it| it.stored).into_iter();
+        let verified = verified.chain(self.store_status.verified_change).max_by_key(|it| it.name);
         let listing = async move {
             let listed = list(backups).await;
             let examined = match &listed {

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::Backups;
 use crate::{ENTRY_TIMEOUT, own_call};
 
-/// Limits how long a new leader delays its backup. Further ones are compared before the next backup.
-const DOWNLOADS_MAX: usize = 8;
+/// A lost time shows in the newest backup. The second one stands in if that is damaged.
+const COMPARED_MAX: usize = 2;
 
 pub(super) struct DatedBackup {
     name: BackupName,
@@ -34,13 +34,12 @@ impl Backups {
     ) -> Result<Vec<DatedBackup>, BackupError> {
         let listed: BTreeSet<BackupName> = store.list().await?.iter().map(|it| it.name).collect();
         compared.retain(|name| listed.contains(name));
-        let uncompared = &listed - &*compared;
 
         // The incident names the first one, and the operator may want to restore that backup.
-        let newest_first =
-            uncompared.into_iter().rev().filter(|name| name.belongs_to(self.group()));
+        let own = listed.into_iter().rev().filter(|name| name.belongs_to(self.group()));
+        let newest: Vec<_> = own.take(COMPARED_MAX).filter(|it| !compared.contains(it)).collect();
         let mut loaded = Vec::new();
-        for name in newest_first.take(DOWNLOADS_MAX) {
+        for name in newest {
             match store.load(name).await {
                 Ok(backup) => {
                     let ended_access = self.server.reader.local().access_ended_in(&backup.state);

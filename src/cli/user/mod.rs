@@ -71,7 +71,7 @@ pub(crate) struct Describe {
 
 #[derive(Debug, Args)]
 pub(crate) struct Release {
-    /// The locked email address that the new user needs.
+    /// The email address that the new user needs.
     user: String,
     /// Release this account instead of the address, if the directory has reused its ID.
     #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]

@@ -215,7 +215,7 @@ mod tests {
             ("github", json!({"hostName": "git.example"}), "verifies no addresses"),
             (
                 "github",
-                json!({"hostName": "git.example", "insecureSkipEmailVerified": true, "org": "corp"}),
+                json!({"hostName": "git.example", "trustAddresses": true, "org": "corp"}),
                 "",
             ),
             ("job", github_job(branch.clone(), false), "fork"),

@@ -47,7 +47,7 @@ pub use self::interface::{
 };
 pub use self::ldap::{MessageDecoder, MessageError};
 pub use self::restrictions::{
-    GroupAffixes, UNVERIFIED, drop_reserved_groups, reserved_group_prefix,
+    GroupAffixes, INHERITED_ROLES, UNVERIFIED, drop_reserved_groups, reserved_group_prefix,
 };
 
 fn constructor(kind: ConnectorType) -> Constructor {

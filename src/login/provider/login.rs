@@ -1,11 +1,11 @@
 //! Logins between the authorization request and the redirect with the authorization code.
 
 use muster_base::secrets::data_key::{DataKey, EncryptionError};
-use muster_identity::connectors::UNVERIFIED;
 use muster_identity::connectors::{
     BrowserRequest, Connector, ConnectorCallback, ConnectorError, ConnectorIdentity,
     ConnectorLoginRequest, LoginRequirements,
 };
+use muster_identity::connectors::{INHERITED_ROLES, UNVERIFIED};
 use muster_log::{BrowserSession, Grant, IssueCode, Person};
 use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
@@ -164,7 +164,8 @@ impl ProviderView {
         self.check_redirect_uri(request)?;
         let description = "the identity provider denied the login";
         let response = request.error_response(&self.issuer, "access_denied", description);
-        let response = (reason != UNVERIFIED).then(|| Box::new(response));
+        let response =
+            (![UNVERIFIED, INHERITED_ROLES].contains(&reason)).then(|| Box::new(response));
         Err(LoginError::Denied { reason, user: user.to_owned(), response })
     }
 }
@@ -419,6 +420,8 @@ impl Provider {
     ) -> Result<BrowserRequest, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
+        // This comes first, because a directory's lock would yield the address.
+        view.check_denial(request, "", self.check_inheritance(view, &grant, &browser.origin))?;
         self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &browser.origin).await;
 
         // A device already has its code, so the redirect contains none.

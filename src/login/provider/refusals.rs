@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use muster_actors::audit::LoginProblem;
+use muster_identity::connectors::{ConnectorError, INHERITED_ROLES};
 use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
@@ -30,6 +32,24 @@ impl Provider {
         let is_unverified = !person.email_verified && !person.email.is_empty();
         (is_unverified && !connector.trusts_addresses())
             .then_some("the e-mail address of the user is not verified")
+    }
+
+    /// Denies the next owner of an address until an administrator has decided about its roles.
+    pub(super) fn check_inheritance(
+        &self,
+        view: &ProviderView,
+        grant: &Grant,
+        origin: &CallOrigin,
+    ) -> Result<(), ConnectorError> {
+        let Some(person) = grant.person.as_ref().filter(|it| it.email_verified) else {
+            return Ok(());
+        };
+        if !view.state.people().would_inherit_roles(&grant.connector_id, person, view.now) {
+            return Ok(());
+        }
+        let resource = format!("login at {}: user:{}", grant.connector_id, person.email);
+        self.0.server.auditor.report_login(LoginProblem::InheritedRoles, origin, resource);
+        Err(ConnectorError::Denied(INHERITED_ROLES))
     }
 
     /// Ends single sign-on for an account. The request is refused anyway, so a failure is only logged.

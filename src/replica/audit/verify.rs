@@ -1,6 +1,6 @@
 //! Verifies the hash chain of an exported audit log offline.
 
-use std::io::BufRead;
+use std::io::{BufRead, Read as _};
 
 use muster_state::audit::chain::{ChainError, ChainLink};
 
@@ -32,16 +32,28 @@ pub enum VerifyError {
     },
     #[error("line {line}")]
     Broken { line: u64, source: ChainError },
+    #[error("line {line} is longer than any audit record")]
+    TooLong { line: u64 },
     /// The record states another predecessor than the previous record.
     #[error("line {line}: record {sequence} does not follow the previous record in the hash chain")]
     Previous { line: u64, sequence: u64 },
 }
 
+/// Far more than the longest record has, even if all its characters are escaped.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
 /// Verifies a file of audit records up to the first invalid line.
-pub fn verify(file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
+pub fn verify(mut file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
     let mut found = VerifiedChain::default();
-    for (number, text) in (1..).zip(file.lines()) {
-        let text = text?;
+    for number in 1.. {
+        let mut text = String::new();
+        match file.by_ref().take(LINE_BYTES_MAX).read_line(&mut text)? {
+            0 => break,
+            bytes if u64::try_from(bytes) == Ok(LINE_BYTES_MAX) => {
+                return Err(VerifyError::TooLong { line: number });
+            }
+            _ => (),
+        }
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.is_empty() {
             continue;

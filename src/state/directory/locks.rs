@@ -125,7 +125,9 @@ impl AccountHandler<'_> {
 
     /// Frees an address that only this connector has locked. The removed account stays locked.
     fn yield_address(&mut self, connector: &str, name: &str) {
-        if self.management.locks.of_address(name).all(|lock| lock.connector_id == connector) {
+        let mut locks = self.management.locks.of_address(name).peekable();
+        if locks.peek().is_some() && locks.all(|lock| lock.connector_id == connector) {
+            drop(locks);
             // After a failure the address stays locked, which is the safe outcome.
             drop(self.people_handler().release_address(name));
         }

@@ -125,6 +125,13 @@ fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded
         total.tokens += ended.tokens;
         total.refresh_tokens += ended.refresh_tokens;
     }
+
+    if state.has(Feature::ClusterSignOuts) {
+        let now = state.time;
+        for name in user.iter().flat_map(|user| &user.names) {
+            state.people_handler().sign_out_of_clusters(name, now, "all sessions were ended");
+        }
+    }
     total
 }
 

@@ -96,7 +96,7 @@ impl PeopleHandler<'_> {
         let locks: BTreeMap<_, _> =
             matching_locks.map(|lock| (lock.revision, lock.clone())).collect();
         let Some(locked_at) = locks.values().map(UserLock::locked).max() else {
-            return Err(invalid("user", "no lock refuses this address"));
+            return self.release_without_lock(name);
         };
         if locks.values().any(|lock| lock.accounts.is_empty()) {
             return Err(invalid(
@@ -112,6 +112,22 @@ impl PeopleHandler<'_> {
         }
         // An agent that was offline for the whole lock must still revoke the former owner's tokens.
         self.sign_out_of_clusters(name, locked_at, "the address has a new owner");
+        Ok(())
+    }
+
+    /// Takes an address from its holders, for a next owner who may have its roles.
+    fn release_without_lock(&mut self, name: &str) -> Result<(), Rejection> {
+        let email = UserName::without_prefix(name);
+        let holders = self.accounts().holders_of(email);
+        let accounts: Vec<_> =
+            holders.iter().map(|it| AccountRef::of_row(it.account).to_id()).collect();
+        if accounts.is_empty() || !self.entry.has(Feature::InheritedRoles) {
+            return Err(invalid("user", "no lock refuses this address"));
+        }
+
+        self.take_address(&accounts, email);
+        self.auth.tokens.revoke_subject(name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
+        self.sign_out_of_clusters(name, self.entry.time, "the address has a new owner");
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use askama::Template;
 use muster_identity::connectors::ConnectorError;
-use muster_identity::connectors::UNVERIFIED;
+use muster_identity::connectors::{INHERITED_ROLES, UNVERIFIED};
 use muster_log::{DeviceLogin, RejectionKind};
 use muster_login::provider::LoginError;
 use muster_login::provider::authorization_request::{AuthorizationRejection, RequestError};
@@ -231,6 +231,12 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             "Your e-mail address is not verified",
             "This server accepts only e-mail addresses that the identity provider has verified.",
             "Verify your address with your identity provider, and sign in again.",
+        ),
+        LoginError::Denied { reason: INHERITED_ROLES, .. } => Message::new(
+            StatusCode::FORBIDDEN,
+            "Your e-mail address belonged to another account",
+            "The address still has the roles of that account.",
+            "Ask an administrator to remove those roles. If that account was yours, they can give you its roles with muster user release --force.",
         ),
         LoginError::Denied { reason, .. } => connector_message(&ConnectorError::Denied(reason)),
         LoginError::NoDataKey => NO_DATA_KEY,

@@ -165,10 +165,10 @@ async fn no_server_gets_the_client_of_another_one() {
     assert!(is_refused(&cli, ACTIVATE) && is_refused(&cli, ACTIVATE_OWN));
     assert!(is_refused(&cli, &["auth", "activate", "--enterprise", "--client-id=pachd"]));
 
-    cli.ok(&["idp", "delete-client", "pachd"]);
+    cli.ok(&["idp", "delete-client", "pachd", "--yes"]);
     cli.ok(ACTIVATE_OWN);
     // A repetition replaces a client that was deleted by mistake.
-    cli.ok(&["idp", "delete-client", "pachd"]);
+    cli.ok(&["idp", "delete-client", "pachd", "--yes"]);
     cli.ok(ACTIVATE_OWN);
     admin.client("pachd").await.unwrap();
     let clients = admin.clients().await;

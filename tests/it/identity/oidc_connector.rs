@@ -314,6 +314,11 @@ async fn a_missing_email_verified_is_accepted_only_if_configured() {
 
     let trusting = connector(&provider, &json!({"insecureSkipEmailVerified": true}));
     assert!(sign_in(&trusting, &provider).await.unwrap().email_verified);
+
+    // As in Dex, that key does not override the provider's answer.
+    provider.update(|state| state.claims["email_verified"] = json!(false));
+    sign_in(&trusting, &provider).await.unwrap_err();
+    sign_in(&connector(&provider, &json!({"trustAddresses": true})), &provider).await.unwrap();
 }
 
 #[tokio::test]

@@ -234,7 +234,7 @@ async fn a_new_client_or_connector_inherits_nothing_from_a_deleted_one() {
     let (cli, mut ann) = (root_cli(&replicas, 0), Visitor::at(0));
     let recreate = |kind: &str, id: &str| {
         let document = cli.ok(&["idp", &format!("get-{kind}"), id]);
-        cli.ok(&["idp", &format!("delete-{kind}"), id]);
+        cli.ok(&["idp", &format!("delete-{kind}"), id, "--yes"]);
         cli.ok_with(&["idp", &format!("create-{kind}")], &document);
     };
     let refresh = async |client, tokens: &Value| {

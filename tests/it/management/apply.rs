@@ -279,17 +279,15 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         - policy readers
         - maintenance move
         - maintenance weekly
+        - role binding allClusterUsers
         - role binding robot:viewer
         - role binding user:ann@example.com
         - connector mock
         - client tool
-        ! role binding allClusterUsers is skipped: you would lose its roles
-        ! role binding robot:ci is skipped: you would lose its roles
-        ! client app is skipped: logins to this server use it
         * Policy readers withdraws repoReader from group:a, group:b in 1 cluster: a (1 not managed, where it has no effect)
         * Silence move no longer covers 1 cluster: b
         * Silence weekly no longer covers 2 clusters: a, b
-        Plan: 0 to create, 1 to update, 7 to delete, 0 unchanged.
+        Plan: 0 to create, 1 to update, 8 to delete, 1 unchanged.
         All changes are applied.
     "#]]
     .assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);

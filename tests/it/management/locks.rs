@@ -37,7 +37,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     stopped_agent.kill();
     broken.set_roles("", ROBOT, &[]);
     wait::until("the problem of an agent", || {
-        admin.ok("cluster describe broken").contains("but its agent reports").then_some(())
+        admin.ok("cluster describe broken").contains("failed: token").then_some(())
     });
 
     admin.fails("user lock pach:root", 2, "it must be an e-mail address");

@@ -104,7 +104,7 @@ fn change_connector(postgres: &Postgres, id: &str, settings: &Value) {
 fn move_connectors_to_loopback(postgres: &Postgres) {
     let unused = format!("127.0.0.1:{}", ports::free());
     let hub = json!({
-        "hostName": unused, "insecureSkipEmailVerified": true, "orgs": [{"name": "example"}], "allowedEmailDomains": ["hub.example"],
+        "hostName": unused, "trustAddresses": true, "orgs": [{"name": "example"}], "allowedEmailDomains": ["hub.example"],
         "groupPrefix": "hub:",
     });
     change_connector(postgres, "hub", &hub);
@@ -261,7 +261,7 @@ fn connectors_of_all_types(url: &str) -> Value {
         "authproxy": {"userHeader": "X-User", "proxySecret": "0123456789abcdef"},
         "bitbucket-cloud": {},
         "gitea": {"baseURL": url},
-        "github": {"hostName": host, "insecureSkipEmailVerified": true, "rootCA": "/dexcreds/ca.pem"},
+        "github": {"hostName": host, "trustAddresses": true, "rootCA": "/dexcreds/ca.pem"},
         "gitlab": {"baseURL": url},
         "google": {"serviceAccountFilePath": "google.json", "adminEmail": "admin@example.com"},
         "keystone": {"keystoneHost": url, "domain": "default", "keystonePassword": "secret-of-it"},

@@ -28,6 +28,7 @@ colour: blue
         auth:
           clientSecret:
             value: "no"
+          commandLineClient: false
           enabled: false
           rootToken:
             value: "0123"
@@ -72,6 +73,8 @@ fn the_proxy_becomes_the_shared_port_unless_it_is_off() {
         ran.out + &ran.err
     };
     expect![[r#"
+        auth:
+          commandLineClient: false
         identity:
           host: es.example
         ingress:
@@ -97,6 +100,8 @@ fn the_proxy_becomes_the_shared_port_unless_it_is_off() {
          service: {httpPort: 0, httpsNodePort: 32443, legacyPorts: {grpc: 0}}}",
     ));
     expect![[r#"
+        auth:
+          commandLineClient: false
         ingress:
           tls:
             enabled: false
@@ -153,6 +158,7 @@ oidc: {upstreamIDPs: [{id: 1e3, config: {bindPW: 000, startTLS: yes}}]}
         auth:
           clientSecret:
             value: "0x1F"
+          commandLineClient: false
           enabled: false
           rootToken:
             value: "00123456"

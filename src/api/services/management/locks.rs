@@ -14,6 +14,7 @@ use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::management::locks::was_locked;
+use muster_state::rejection::invalid;
 use muster_state::{LogTime, State};
 use muster_views::shell::quote;
 use tonic::Status;
@@ -101,9 +102,12 @@ pub(super) async fn release(
 ) -> Result<ReleaseFromLockResponse, Status> {
     let user = with_prefix(&request.user);
     let lock = state.people().applying_lock(&user).cloned();
-    if lock.is_some() && request.account.is_empty() && !request.force {
+    if request.account.is_empty() && !request.force {
         let address = user.clone();
         service.search(&call, state, move |view| require_no_roles(view, address)).await?;
+        if lock.is_none() {
+            return Err(CallError::Rejected(invalid("user", "no lock refuses this address")).into());
+        }
     }
     let before = lock.unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;

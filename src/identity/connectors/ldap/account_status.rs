@@ -144,8 +144,10 @@ impl Lookup<'_> {
         let own = entries_of(users, account, entries);
         let enabled = own.iter().find(|entry| account::absence(entry, now) == Absence::None);
         let Some(entry) = enabled.or(own.first()) else {
+            self.require_reachable(account).await?;
             return Ok((AccountStatus::Absent(Absence::NotFound), EntryFacts::default()));
         };
+        self.settings.places.note(&account.user_id, &entry.dn);
 
         let id = entry.value(&users.id_attribute).filter(|_| has_stable_ids(users));
         let facts = EntryFacts {
@@ -158,6 +160,18 @@ impl Lookup<'_> {
             return Ok((AccountStatus::Absent(absence), facts));
         }
         Ok((self.present(account, entry).await?, facts))
+    }
+
+    /// Fails if the directory in which the user was last cannot be reached.
+    async fn require_reachable(&mut self, account: &KnownAccount) -> Result<(), ConnectorError> {
+        let Some(dn) = self.settings.places.of(&account.user_id) else { return Ok(()) };
+        match self.connection.read(&dn, "objectClass").await {
+            Err(error) if error != ENTRY_GONE => Err(error),
+            Ok(_) | Err(_) => {
+                self.settings.places.forget(&account.user_id);
+                Ok(())
+            }
+        }
     }
 
     async fn present(

@@ -10,6 +10,7 @@ mod connection;
 mod entry;
 mod groups;
 mod messages;
+mod places;
 mod results;
 mod servers;
 mod settings;
@@ -250,6 +251,7 @@ async fn load_identity(
     };
 
     let user_id = person.value(&users.id_attribute).ok_or_else(|| missing(&users.id_attribute))?;
+    settings.places.note(user_id, &person.dn);
     let user_id = user_id.to_owned();
     let username = name(&users.name_attribute);
     let preferred_username = name(&users.preferred_name_attribute);

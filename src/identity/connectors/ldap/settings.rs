@@ -13,6 +13,7 @@ use super::super::error::{ConnectorConfigError, invalid_setting};
 use super::super::{ConnectorOptions, DEFAULT_PROMPT};
 use super::active_directory::{PRIMARY_GROUP, SID, TOKEN_GROUPS};
 use super::entry::LdapEntry;
+use super::places::Places;
 use super::servers::Servers;
 
 pub(super) struct LdapSettings {
@@ -27,6 +28,7 @@ pub(super) struct LdapSettings {
     pub(super) users: UserSearch,
     pub(super) groups: Option<GroupSearch>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) places: Places,
 }
 
 pub(super) enum Encryption {
@@ -100,6 +102,7 @@ impl LdapSettings {
             users: UserSearch::new(config.object("userSearch")?)?,
             groups: GroupSearch::new(config.object("groupSearch")?)?,
             clock: Arc::clone(&options.clock),
+            places: Places::default(),
         };
 
         let mut kerberos = config.object("kerberos")?;

@@ -42,6 +42,8 @@ struct Keys {
     preferred_username: String,
     email: String,
     email_verified: String,
+    /// Whether an address counts as verified if that member is missing.
+    is_verified_by_default: bool,
     groups: String,
 }
 
@@ -54,6 +56,7 @@ impl Keys {
             preferred_username: mapping.string_or("preferredUsernameKey", "preferred_username")?,
             email: mapping.string_or("emailKey", "email")?,
             email_verified: mapping.string_or("emailVerifiedKey", "email_verified")?,
+            is_verified_by_default: config.boolean("insecureSkipEmailVerified")? == Some(true),
             groups: mapping.string_or("groupsKey", "groups")?,
         };
         mapping.warn_unknown_keys();
@@ -147,7 +150,9 @@ impl Service for Generic {
 
         Ok(ConnectorIdentity {
             preferred_username: text(&keys.preferred_username),
-            email_verified: user.get(&keys.email_verified) == Some(&Value::Bool(true)),
+            email_verified: user
+                .get(&keys.email_verified)
+                .map_or(keys.is_verified_by_default, |it| *it == true),
             groups,
             ..identity(id, text(&keys.username), email)
         })

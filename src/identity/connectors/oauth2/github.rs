@@ -98,7 +98,7 @@ pub(in super::super) fn create(
         base,
         api,
         is_enterprise_server: !host.is_empty(),
-        trusts_addresses: flag(config, "insecureSkipEmailVerified")?,
+        trusts_addresses: flag(config, "trustAddresses")?,
         groups,
         team_name,
         uses_login_as_id: flag(config, "useLoginAsID")?,
@@ -168,7 +168,7 @@ impl Service for GitHub {
     fn fault(&self) -> Option<&'static str> {
         (self.is_enterprise_server && !self.trusts_addresses).then_some(
             "GitHub Enterprise Server verifies no addresses: make sure that users cannot add those of \
-             others, and set insecureSkipEmailVerified: true",
+             others, and set trustAddresses: true",
         )
     }
 

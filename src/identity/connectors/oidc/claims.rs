@@ -51,7 +51,8 @@ impl ClaimMapping {
 
         let reads_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
         let skips_email_verification =
-            config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
+            config.boolean("insecureSkipEmailVerified")?.unwrap_or_default()
+                | config.boolean("trustAddresses")?.unwrap_or_default();
         Ok(ClaimMapping {
             user_id: vec![config.string_or("userIDKey", "sub")?],
             username: vec![config.string_or("userNameKey", "name")?],

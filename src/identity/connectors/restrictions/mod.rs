@@ -19,6 +19,7 @@ use super::job::is_job_address;
 /// Setting with the prefix of groups that no other connector may assert.
 const GROUP_PREFIX: &str = "groupPrefix";
 
+pub const INHERITED_ROLES: &str = "the e-mail address still has the roles of its previous owner";
 /// The one denial that users can repair themselves.
 pub const UNVERIFIED: &str = "the identity provider has not verified the e-mail address";
 
@@ -95,7 +96,7 @@ impl Restrictions {
             domains,
             drops_other_groups: is_filter && !allowed_groups.is_empty(),
             // OpenShift has user names instead, which its users cannot choose.
-            trusts_addresses: config.boolean("insecureSkipEmailVerified")? == Some(true)
+            trusts_addresses: config.boolean("trustAddresses")? == Some(true)
                 || kind == ConnectorType::Openshift,
             allows_any_account: config.boolean("allowAnyAccount")? == Some(true),
             has_group_prefix: group_prefix.is_some(),

@@ -39,9 +39,9 @@ fn agents_get_only_changes_of_groups_that_the_provider_has_verified() {
     check(
         "enroll c1 agent=a client=one/x as=root => done
          enroll other-provider agent=a as=root => done
-         sign-in ann b a client=one => done
+         sign-in ann b a => done
          sign-in ann a b => done
-         sign-in ann scope=email => done
+         sign-in ann scope=email client=one => done
          sign-in ann admins verified=no => done
          sync c1 => policies []
          sign-in ann c => done

@@ -8,6 +8,9 @@ mod model;
 mod scim;
 mod site;
 
+use std::time::Duration;
+
+use muster_log::Person;
 use muster_state::level;
 
 use self::site::{Login, Site};
@@ -23,6 +26,43 @@ fn a_login_name_of_two_people_is_refused() {
     assert!(site.groups_of(&ann).is_some());
     site.run("user-lock user:ldap:id-of-ann");
     assert!(site.groups_of(&ann).is_none() && site.groups_of(&stranger).is_some());
+}
+
+#[test]
+fn only_another_person_is_kept_from_the_roles_of_an_address() {
+    let inherits = |site: &Site, connector: &str, name: &str| {
+        let person = Person {
+            user_id: "new-id".to_owned(),
+            preferred_username: name.to_owned(),
+            email: "Ann@x".to_owned(),
+            email_verified: true,
+            ..Person::default()
+        };
+        let later = site.state().time() + Duration::from_hours(48);
+        site.state().people().would_inherit_roles(connector, &person, later)
+    };
+    let mut site = Site::new(level::NEWEST);
+    site.enter(Login::ldap("ann", "ann@x")).unwrap();
+    assert!(!inherits(&site, "ldap", "anna"), "the address has no roles");
+
+    site.run("bind user:ann@x licenseAdmin");
+    assert!(inherits(&site, "ldap", "anna"), "another login name");
+    assert!(!inherits(&site, "ldap", "ANN"), "a rebuilt directory");
+    assert!(!inherits(&site, "other", "anna"), "a move to another provider");
+
+    site.enter(Login::ldap("ann", "ann.smith@x")).unwrap();
+    assert!(inherits(&site, "ldap", "ann"), "the owner has moved to another address");
+    assert_eq!(site.run("user-release user:ann@x"), "done");
+    assert!(!inherits(&site, "ldap", "anna"), "an administrator has released the address");
+}
+
+#[test]
+fn ending_all_sessions_of_a_user_ends_the_tokens_in_clusters() {
+    let mut site = Site::new(level::NEWEST);
+    let [ann, bob] = ["ann", "bob"].map(|name| site.enter(Login::ldap(name, name)).unwrap());
+    site.run("sessions-end none user=user:ann");
+    assert!(site.groups_of(&ann).is_none() && site.groups_of(&bob).is_some());
+    assert!(site.groups_at_cluster(&ann).is_none());
 }
 
 #[test]

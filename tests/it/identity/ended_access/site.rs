@@ -40,7 +40,7 @@ impl Site {
         let flags = if size == 1 { vec![listen.as_str()] } else { Vec::new() };
         let replicas = start_provider_with_flags(size, &flags).await;
         let (admin, pages) = (root_cli(&replicas, 0), format!("http://{address}"));
-        admin.ok(&["idp", "delete-connector", "test"]);
+        admin.ok(&["idp", "delete-connector", "test", "--yes"]);
         let callback = |origin: &str| format!("{origin}/authorization-code/callback");
         for (id, origin) in [("muster", pages.as_str()), ("pachd", "http://pachd.example")] {
             let client = json!({"id": id, "name": id, "secret": CLIENT_SECRET, "redirect_uris": [callback(origin)], "trusted_peers": ["app"]});

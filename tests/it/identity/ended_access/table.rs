@@ -102,7 +102,7 @@ async fn end(way: Way, site: &Site, id_token: &Value) {
             }
         }
         Way::DeleteConnector => {
-            run(&["idp", "delete-connector", "company"]);
+            run(&["idp", "delete-connector", "company", "--yes"]);
             site.create_connector().await;
         }
         Way::RevokeSessionsOfUser => run(&["user", "session", "revoke", "--user", &email]),

@@ -56,7 +56,7 @@ async fn users_have_a_verified_address() {
     let mut config = json!({"preferredEmailDomain": "example.com"});
     it.assert_denied(&config).await;
     config["hostName"] = json!(it.server.url.trim_start_matches("http://"));
-    config["insecureSkipEmailVerified"] = json!(true);
+    config["trustAddresses"] = json!(true);
     assert_eq!(it.sign_in(&config).await.unwrap().email, "ann@example.com");
 }
 
