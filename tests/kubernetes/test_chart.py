@@ -210,7 +210,9 @@ def test_a_new_load_balancer_needs_auth_or_an_explicit_choice():
     for values in (balancer, {"sharedPort": balancer | {"enabled": True}}, routed):
         with pytest.raises(RenderError, match="without auth"):
             render(values)
-        render(values, flags=["--is-upgrade"])
+        with pytest.raises(RenderError, match="without auth"):
+            render(values, flags=["--is-upgrade"])
+        render(values | {"license": {"activated": True}})
         render(values | {"auth": {"enabled": False}})
 
 

@@ -215,6 +215,8 @@ deploymentID: ""
 license:
   # enterprise-license-key: the activation code. Without it, use the command line for the license and the login.
   key: {value: "", existingSecret: ""}
+  # Without key: confirms that you have activated a license by hand, so that the server may be published.
+  activated: false
   # enterprise-secret: for the server's own registration. Default: from the Secret of existingSecret.
   enterpriseSecret: {value: "", existingSecret: ""}
   # Public keys (PEM) of your own license authorities.

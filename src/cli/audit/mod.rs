@@ -1,6 +1,7 @@
 //! `muster audit …`: lists, verifies and exports the audit log.
 
 mod export_stream;
+mod last_exported;
 mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -16,6 +17,7 @@ use prost_types::Timestamp;
 use serde::Serialize;
 
 use self::export_stream::ExportStream;
+use self::last_exported::LastExported;
 use super::output::{self, Exit, Failure};
 use crate::access::review::ReviewFormat;
 use crate::arguments::listing::{Headers, table_rows};
@@ -98,9 +100,10 @@ enum OutcomeFilter {
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Only records with a higher sequence number.
-    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, hide_default_value = true)]
-    after: u64,
+    /// Only records after this one. Fails if the log lacks it, or has another record with its number, as after
+    /// a restore. Only the hash shows the latter.
+    #[arg(long, value_name = "SEQUENCE[:HASH]")]
+    after: Option<LastExported>,
     /// Start with the first record since this time, such as `yesterday` or `30d`.
     #[arg(long, value_name = "TIME", conflicts_with = "after")]
     since: Option<TimeInput>,
@@ -215,7 +218,7 @@ async fn fetch_page(
 impl Export {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let mut after = self.after;
+        let mut after = self.after.map_or(0, |last| last.sequence);
         let period = past_period(self.since, None, &invocation.environment);
         if let Some(since) = period.start {
             let until = Some(Timestamp { nanos: since.nanos - 1, ..since }.normalized());
@@ -226,12 +229,15 @@ impl Export {
 
         let request = ExportAuditRequest { after_sequence: after, with_unchained: true };
         let mut export = ExportStream::start(&server, request).await?;
+        self.after.map_or(Ok(()), |last| last.check_start(export.last))?;
         let mut is_empty = true;
         while let Some(lines) = export.next(&server).await? {
+            self.after.map_or(Ok(()), |last| last.check_successor(&lines))?;
             is_empty &= lines.is_empty();
             output::data(&lines.iter().map(AuditLine::text).collect::<String>())?;
         }
 
+        self.after.map_or(Ok(()), |last| last.check_end(export.last))?;
         if is_empty {
             note_empty_period("record", period);
         }

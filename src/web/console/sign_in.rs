@@ -5,8 +5,8 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
-use muster_actors::context::ServerContext;
-use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
+use actix_web::http::header::{HeaderValue, SET_COOKIE};use muster_actors::context::ServerContext;
+use muster_identity::issuer::Issuer;use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
 use muster_base::secrets::entropy;
 use muster_log::{Context, Internal};
 use muster_login::relying_party::LoginFlow;
@@ -260,5 +260,13 @@ pub(super) async fn sign_out(context: &RequestContext) -> Outcome {
     }
     let mut response = context.done("/console/sign-in", notice);
     context.cookies().set(&mut response, Cookie::Session, "");
+
+    // However the console was entered, the next person at this browser must not be signed in silently.
+    let state = context.server.reader.local();
+    if let Some(issuer) = state.identity().config().and_then(|config| Issuer::new(&config.issuer))
+        && let Ok(cookie) = HeaderValue::from_str(&crate::provider::cookies::sign_out(&issuer))
+    {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
     Ok(response)
 }

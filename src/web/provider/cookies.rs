@@ -52,6 +52,11 @@ impl Cookie {
     }
 }
 
+/// The `Set-Cookie` header with which a browser loses its session, even if the group cannot end it.
+pub(crate) fn sign_out(issuer: &Issuer) -> String {
+    Cookie::Session.set(issuer, muster_login::provider::SIGNED_OUT)
+}
+
 /// `Set-Cookie` headers that store the login `id`, and delete other logins if there are too many.
 pub(super) fn store_login(
     headers: &HeaderMap,

@@ -1,6 +1,6 @@
 //! The routes of the built-in OpenID Connect provider, below the path of the issuer URL.
 
-mod cookies;
+pub(crate) mod cookies;
 mod cors;
 mod device;
 mod login;

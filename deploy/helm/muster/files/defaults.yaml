@@ -112,6 +112,7 @@ peerTLS:
 deploymentID: ""
 license:
   key: {value: "", existingSecret: ""}
+  activated: false
   enterpriseSecret: {value: "", existingSecret: ""}
   publicKeys: []
   publicKeySecret: ""

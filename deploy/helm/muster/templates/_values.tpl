@@ -42,7 +42,7 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
   {{- $_ := set $values.resolved "voters" $values.replicas -}}
   {{- if $values.group.regions }}{{ include "muster.resolveRegions" . }}{{ end -}}
   {{- include "muster.validateValues" $values -}}
-  {{- if .Release.IsInstall }}{{ include "muster.validateExposure" . }}{{ end -}}
+  {{- if not $values.license.activated }}{{ include "muster.validateExposure" . }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -156,14 +156,14 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- include "muster.validateBackups" . -}}
 {{- end -}}
 
-{{/* Auth needs a license. Only an installation is refused, because a running group may have got one by hand. */}}
+{{/* Auth needs a license. The chart cannot see whether a running group has got one by hand. */}}
 {{- define "muster.validateExposure" -}}
 {{- $isRouted := or .Values.ingress.enabled .Values.gateway.enabled -}}
 {{- $isShared := and (include "muster.hasSharedPort" .) (or $isRouted (eq .Values.sharedPort.service.type "LoadBalancer")) -}}
 {{- $isSeparate := and (not .Values.sideBySide) (eq .Values.service.type "LoadBalancer") -}}
 {{- $hasPlainRoute := and .Values.gateway.enabled .Values.gateway.grpc.host (not .Values.tls.enabled) -}}
 {{- if and (or $isShared $isSeparate $hasPlainRoute) (include "muster.awaitsLicense" .) -}}
-  {{- fail "a LoadBalancer, an Ingress or a Gateway would publish a server without auth: set license.key, or add it after you have activated a license" -}}
+  {{- fail "a LoadBalancer, an Ingress or a Gateway would publish a server without auth: set license.key, or activate a license first and set license.activated: true" -}}
 {{- end -}}
 {{- end -}}
 
