@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use muster_actors::context::ServerContext;
 use muster_identity::connectors::job::JOB_DOMAIN;
 use muster_log::Account;
 use muster_proto::v1::{Effect, EffectKind};
@@ -16,6 +17,8 @@ use muster_state::identity::addresses::current_address;
 use crate::dry_run::DryRun;
 use crate::effects::named;
 
+/// For `muster login --device`.
+const COMMAND_LINE_CLIENT: &str = "muster-cli";
 /// Users that an effect names.
 const USERS_MAX: usize = 3;
 
@@ -44,13 +47,14 @@ pub(crate) fn needed_clients(state: &State) -> BTreeMap<&str, Logins> {
             needed.insert(client, Logins::AtCluster(id.to_owned()));
         }
     }
+    needed.insert(COMMAND_LINE_CLIENT, Logins::AtMuster);
     if let Some(login) = state.auth().configuration() {
         needed.insert(login.client_id.as_str(), Logins::AtMuster);
     }
     needed
 }
 
-pub(crate) fn effects(run: &DryRun<'_>) -> Vec<Effect> {
+pub(crate) fn effects(server: &ServerContext, run: &DryRun<'_>) -> Vec<Effect> {
     let (before, after) = (run.before, &run.after);
     let mut effects = broken_clients(before, after);
     for id in deleted_connectors(before, after) {
@@ -61,7 +65,7 @@ pub(crate) fn effects(run: &DryRun<'_>) -> Vec<Effect> {
             effects.push(Effect { principals, ..named(EffectKind::ConnectorLoginsEnd, id) });
         }
     }
-    effects.extend(last_administrator(before, after));
+    effects.extend(last_administrator(server, before, after));
     effects
 }
 
@@ -97,6 +101,9 @@ fn broken_clients(before: &State, after: &State) -> Vec<Effect> {
         let effect = named(EffectKind::ClientLoginsEnd, &client.id);
         match needed.remove(client.id.as_str())? {
             Logins::AtCluster(id) => Some(Effect { clusters: 1, ids: vec![id], ..effect }),
+            Logins::AtMuster if client.id == COMMAND_LINE_CLIENT => {
+                remaining.get(&client.id).is_none().then_some(effect)
+            }
             Logins::AtMuster => {
                 let uri = &before.auth().configuration()?.redirect_uri;
                 let works =
@@ -109,23 +116,37 @@ fn broken_clients(before: &State, after: &State) -> Vec<Effect> {
 }
 
 /// If an administrator has an account, such a person must remain, because a mistyped group has no members.
-fn last_administrator(before: &State, after: &State) -> Option<Effect> {
+fn last_administrator(server: &ServerContext, before: &State, after: &State) -> Option<Effect> {
     let (old, new) = (human_administrators(before), human_administrators(after));
-    let keeps_connectors = deleted_connectors(before, after).next().is_none();
-    if old.is_empty() || (old.is_subset(&new) && keeps_connectors) {
+    let (old_connectors, new_connectors) =
+        (before.identity().connectors(), after.identity().connectors());
+    if old.is_empty() || (old.is_subset(&new) && old_connectors.iter().eq(new_connectors.iter())) {
         return None;
     }
 
     let has_account = |holders: &BTreeSet<&str>, state: &State| {
-        let connectors = before.identity().connectors().iter();
-        let kept = connectors.filter(|it| state.identity().connectors().get(&it.id).is_some());
-        kept.flat_map(|it| before.accounts().accounts_at(&it.id)).any(|it| is_among(it, holders))
+        old_connectors.iter().any(|record| {
+            let Some(current) = state.identity().connectors().get(&record.id) else { return false };
+            let changed = server.open_connector(record).zip(server.open_connector(current));
+            let changed = changed.filter(|_| current != record);
+            before.accounts().accounts_at(&record.id).any(|account| {
+                let Some(address) = current_address(account) else { return false };
+                let groups = match &changed {
+                    Some((old, new)) => {
+                        new.groups_after_change(old, &address.email, &account.groups)
+                    }
+                    None => Some(account.groups.clone()),
+                };
+                groups.is_some_and(|groups| is_among(&address.email, &groups, holders))
+            })
+        })
     };
     let remains = if has_account(&old, before) {
         has_account(&new, after)
     } else {
-        !new.is_empty()
-            && (keeps_connectors || after.identity().connectors().iter().next().is_some())
+        let loses_all =
+            old_connectors.iter().next().is_some() && new_connectors.iter().next().is_none();
+        !new.is_empty() && !loses_all
     };
     let principals = old.into_iter().map(str::to_owned).collect();
     (!remains).then(|| Effect { principals, ..named(EffectKind::LastAdministratorEnds, "") })
@@ -145,12 +166,12 @@ fn is_person(principal: &str) -> bool {
     UserName::is_user(principal) && !principal.ends_with(JOB_DOMAIN)
 }
 
-fn is_among(account: &Account, holders: &BTreeSet<&str>) -> bool {
-    let Some(user) = user_of(account).filter(|user| is_person(user)) else { return false };
-    let mut groups = account.groups.iter().map(|group| format!("{GROUP_PREFIX}{group}"));
-    holders.contains(user.as_str())
+fn is_among(email: &str, groups: &[String], holders: &BTreeSet<&str>) -> bool {
+    let user = UserName::of_address(email).into_principal();
+    let has_role = holders.contains(user.as_str())
         || holders.contains(ALL_CLUSTER_USERS)
-        || groups.any(|group| holders.contains(group.as_str()))
+        || groups.iter().any(|group| holders.contains(format!("{GROUP_PREFIX}{group}").as_str()));
+    has_role && is_person(&user)
 }
 
 fn user_of(account: &Account) -> Option<String> {

@@ -69,7 +69,7 @@ pub(super) async fn create_or_join(
         let listener = start.listener;
         let waited =
             empty_replica.respond_during(listener, wait(start, &empty_replica, &mut joiner));
-        let origin = match waited.await? {
+        let origin = match Box::pin(waited).await? {
             ControlFlow::Break(response) => return join::initialize_folder(folder, &response),
             ControlFlow::Continue(origin) => origin,
         };

@@ -270,7 +270,7 @@ pub(super) async fn start_or_join_group(
         return join::join(config, join_settings, folder).await;
     }
     if let Some(options) = &config.auto_join {
-        return auto_join::create_or_join(start, options, folder).await;
+        return Box::pin(auto_join::create_or_join(start, options, folder)).await;
     }
     start.create_without_auto_join(folder).await
 }

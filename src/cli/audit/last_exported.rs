@@ -33,7 +33,9 @@ impl LastExported {
     /// `anchor` is the record that precedes the server's chain.
     pub(super) fn check_start(self, anchor: ChainLink) -> Result<(), Failure> {
         if self.sequence > 0 && anchor.sequence > self.sequence {
-            return Err(self.failure("the retention has removed it and later records from the hash chain"));
+            return Err(
+                self.failure("the retention has removed it and later records from the hash chain")
+            );
         }
         Ok(())
     }
@@ -53,7 +55,9 @@ impl LastExported {
 
     fn check_hash(self, stored: Digest) -> Result<(), Failure> {
         if self.hash.is_some_and(|hash| hash != stored) {
-            return Err(self.failure("the log has another record with this number, as after a restore"));
+            return Err(
+                self.failure("the log has another record with this number, as after a restore")
+            );
         }
         Ok(())
     }
@@ -81,7 +85,9 @@ mod tests {
         };
         let last: LastExported = format!("7:{}", "01".repeat(32)).parse().unwrap();
         assert!(last.check_start(link(7, 1)).is_ok() && last.check_start(link(8, 1)).is_err());
-        assert!(last.check_successor(&[next(1)]).is_ok() && last.check_successor(&[next(2)]).is_err());
+        assert!(
+            last.check_successor(&[next(1)]).is_ok() && last.check_successor(&[next(2)]).is_err()
+        );
         assert!(last.check_end(link(7, 1)).is_ok() && last.check_end(link(9, 2)).is_ok());
         assert!(last.check_end(link(7, 2)).is_err() && last.check_end(link(6, 1)).is_err());
     }

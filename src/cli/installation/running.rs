@@ -116,10 +116,9 @@ impl LocalReplica {
     /// The replica decides that, by the same rule as a pod that stops.
     async fn stop_obstacle(&self) -> Option<String> {
         match health::probe(self.ops, "/quorumz", PROBE_TIMEOUT).await {
-            Ok(ProbeResult::Passed(_)) => None,
             Ok(ProbeResult::Failed(reason)) => Some(reason.trim().to_owned()),
             // A replica that does not run is no part of a quorum.
-            Ok(ProbeResult::NoReplica) | Err(_) => None,
+            Ok(ProbeResult::Passed(_) | ProbeResult::NoReplica) | Err(_) => None,
         }
     }
 

@@ -289,6 +289,17 @@ impl Connector {
         limits::fit(self.0.restrictions.apply(identity)?)
     }
 
+    /// The groups that a user would get from this version of a connector, who has got `groups` from the `old`
+    /// one. None if its restrictions deny the user.
+    pub fn groups_after_change(
+        &self,
+        old: &Connector,
+        email: &str,
+        groups: &[String],
+    ) -> Option<Vec<String>> {
+        self.0.restrictions.groups_after_change(&old.0.restrictions, email, groups)
+    }
+
     /// Whether the identity provider has ignored the `max_age` of a login. Only assertions are
     /// rejected for that: with `oidc`, the application gets the provider's `auth_time` and decides.
     pub fn is_stale(&self, identity: &ConnectorIdentity, max_age: u64, now: u64) -> bool {

@@ -101,7 +101,7 @@ impl StartupConfig {
         );
     }
 
-    async fn apply_and_follow(mut self) {
+    async fn apply_and_follow(mut self) -> ! {
         Box::pin(self.set_up_new_group()).await;
 
         let mut has_started = false;

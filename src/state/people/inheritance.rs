@@ -43,7 +43,7 @@ impl People<'_> {
             return true;
         }
 
-        let names = BTreeSet::from([UserName::folded(&user).to_string()]);
+        let names = BTreeSet::from([UserName::folded(&user)]);
         let clusters = self.management.clusters().iter();
         let reports = clusters.filter_map(|it| self.management.access_reports().get(&it.id));
         let bindings = reports.flat_map(|report| report.excerpt(&names, &[]).bindings);

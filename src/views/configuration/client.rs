@@ -24,6 +24,7 @@ pub struct Client {
     #[serde(default, skip_serializing_if = "is_default")]
     pub device_flow: bool,
     #[serde(default, skip_serializing_if = "is_default")]
+    #[expect(clippy::struct_field_names, reason = "the name of the grant in OAuth")]
     pub client_credentials: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub post_logout_redirect_uris: Vec<String>,

@@ -90,6 +90,7 @@ impl Cluster {
     }
 
     /// The attributes after the change, in the form of an export.
+    #[must_use]
     pub fn merged(&self, old: &Cluster, unlisted: UnlistedLabels) -> Cluster {
         let keeps_others = unlisted == UnlistedLabels::Keep || self.labels.is_none();
         let kept_labels = if keeps_others { old.labels.clone() } else { None };

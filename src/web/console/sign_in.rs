@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
+use actix_web::http::header::{HeaderValue, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
-use actix_web::http::header::{HeaderValue, SET_COOKIE};use muster_actors::context::ServerContext;
-use muster_identity::issuer::Issuer;use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
+use muster_actors::context::ServerContext;
+use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
 use muster_base::secrets::entropy;
+use muster_identity::issuer::Issuer;
 use muster_log::{Context, Internal};
 use muster_login::relying_party::LoginFlow;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;

@@ -11,6 +11,7 @@ use tonic::Code;
 use super::administrator::Administrator;
 use crate::support::auth::{ROOT_TOKEN, with_token};
 use crate::support::cli::Cli;
+use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
 use crate::support::replicas::{Replicas, Setup, deferred_at};
 use crate::support::test_pachd::TestPachd;
 
@@ -151,5 +152,21 @@ async fn before_the_finalization_no_halfway_state_grants_a_role() {
     files("hr", "repoReader");
     admin.fails("apply -f all.json --yes", 2, "would briefly apply to a");
     admin.ok("upgrade finalize --yes");
+    admin.ok("apply -f all.json --yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_connector_must_still_admit_an_administrator() {
+    let admin = Administrator::start().await;
+    let query = authorization_query("app", "openid email groups", &[]);
+    assert!(sign_in(&admin.replicas, &query).await.location.contains("code="));
+    admin.ok(&format!("auth set enterprise clusterAdmin user:{MOCK_EMAIL}"));
+
+    let mut files = admin.json("export connectors");
+    files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trot"]);
+    admin.write("all.json", &files.to_string());
+    admin.fails("apply -f all.json --yes", 2, "no person could administer Muster");
+    files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trout"]);
+    admin.write("all.json", &files.to_string());
     admin.ok("apply -f all.json --yes");
 }

@@ -29,7 +29,8 @@ pub(super) async fn plan(
     request: PlanRequest,
 ) -> Result<PlanResponse, Status> {
     let PlanRequest { steps, after_id, last_id, all_warnings } = request;
-    let key = service.server.data_key();
+    let server = service.server;
+    let key = server.data_key();
     let plan = move |run: &mut DryRun<'_>| {
         // The effects on the fleet need a role that may change it. Other steps are checked by their commands.
         if all_warnings || steps.is_empty() || !steps.iter().all(is_about_logins) {
@@ -56,7 +57,7 @@ pub(super) async fn plan(
         let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
         let mut effects = run.effects_on(ids);
-        effects.effects.extend(guards::effects(run));
+        effects.effects.extend(guards::effects(server, run));
         Ok(PlanResponse { effects: Some(effects), failures, role_changes })
     };
     service.admission.dry_run(&call, &state, plan).await

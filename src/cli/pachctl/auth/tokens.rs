@@ -174,8 +174,8 @@ impl RotateRootToken {
         if server.is_muster() {
             output::write_stderr_line(
                 "Also store the new root token where you keep the old one, such as \
-                 installation/root-token: a restore needs it. Keep the old one too, for the \
-                 backups from before now.",
+                 installation/root-token: a restore needs it. Keep the old one too, until \
+                 the next backup is written.",
             );
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Where the entries of users were seen last. A proxy that joins several directories answers a search with
 //! success even if one of them is down. Only a request for the entry itself then fails.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
@@ -10,7 +10,7 @@ const PLACES_MAX: usize = 200_000;
 
 /// The DNs by the IDs of the users.
 #[derive(Default)]
-pub(super) struct Places(Mutex<HashMap<String, String>>);
+pub(super) struct Places(Mutex<BTreeMap<String, String>>);
 
 impl Places {
     pub(super) fn note(&self, user_id: &str, dn: &str) {

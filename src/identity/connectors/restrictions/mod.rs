@@ -164,6 +164,20 @@ impl Restrictions {
         Ok(ConnectorIdentity { groups, ..identity })
     }
 
+    pub(super) fn groups_after_change(
+        &self,
+        old: &Restrictions,
+        email: &str,
+        groups: &[String],
+    ) -> Option<Vec<String>> {
+        let GroupAffixes { prefix, suffix } = old.all_affixes();
+        let at_provider = groups.iter().map(|group| {
+            let name = group.strip_prefix(&prefix).and_then(|name| name.strip_suffix(&suffix));
+            format!("{}{}{}", self.affixes.prefix, name.unwrap_or(group), self.affixes.suffix)
+        });
+        self.granted_groups(at_provider.collect()).filter(|_| self.allows_email(email))
+    }
+
     /// Applies the restrictions to what a directory says between logins.
     pub(super) fn apply_to_status(&self, status: AccountStatus) -> AccountStatus {
         match status {

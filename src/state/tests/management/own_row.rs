@@ -110,7 +110,10 @@ fn rest_of(state: &State) -> Vec<String> {
             }
             record::Kind::Management(mut management) => {
                 management.enrollment_tokens.retain(|token| token.cluster != "lab");
-                rest.extend((management != Default::default()).then(|| format!("{management:?}")));
+                rest.extend(
+                    (management != muster_log::ManagementRecords::default())
+                        .then(|| format!("{management:?}")),
+                );
             }
             _ if is_history => (),
             _ => rest.push(text),

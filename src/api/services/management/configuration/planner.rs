@@ -235,7 +235,7 @@ impl<'a, 'run> Planner<'a, 'run> {
                 plan.unchanged += 1;
             }
             Outcome::Change(change) => {
-                plan.changes.push(entry_change(K::NOUN, name, action, change))
+                plan.changes.push(entry_change(K::NOUN, name, action, change));
             }
         }
     }
@@ -280,23 +280,30 @@ impl<'a, 'run> Planner<'a, 'run> {
             return Ok(planned);
         }
 
+        let may_preview = self.may_preview();
         let run = &mut *self.run;
         if run.check_access(FLEET_READ).is_ok() {
             run.warnings.extend(run.search.scan(all_gaps(&run.after)));
         }
         let mut effects = run.effects();
-        effects.effects.extend(guards::effects(run));
-        if !self.files.force {
-            plan.refusals = lockouts(run, &effects, self.mode);
-        }
+        effects.effects.extend(guards::effects(self.identity.server, run));
 
         planned.steps = write::steps(run);
         plan.refusals.extend(write::obstacle(run, &planned.steps));
         match write::authorize(run, &planned.steps) {
-            Err(status) if status.code() == Code::PermissionDenied && self.may_preview() => {
+            Err(status) if status.code() == Code::PermissionDenied && may_preview => {
                 self.is_preview = true;
             }
             result => result?,
+        }
+
+        // Whoever may only preview the files is not the one who applies them.
+        if self.is_preview {
+            effects.effects.retain(|effect| effect.kind() != EffectKind::OwnRolesEnd);
+        }
+        if !self.files.force {
+            let own_connector = guards::deleted_own_connector(run).filter(|_| !self.is_preview);
+            plan.refusals.extend(lockouts(&effects, own_connector));
         }
 
         if self.is_preview {
@@ -317,17 +324,17 @@ impl<'a, 'run> Planner<'a, 'run> {
     }
 }
 
-/// Says what the files must declare. Whoever only previews them may not be the one who applies them.
-fn lockouts(run: &DryRun<'_>, effects: &Effects, mode: Mode) -> Vec<String> {
+/// Says what the files must declare.
+fn lockouts(effects: &Effects, own_connector: Option<&str>) -> Vec<String> {
     let mut refusals = Vec::new();
     for effect in &effects.effects {
         if effect.kind() == EffectKind::LastAdministratorEnds {
             refusals.push(format!(
                 "no person could administer Muster any more: declare clusterAdmin for {} under \
-                 role_bindings, and their connector under connectors",
+                 role_bindings, and a connector that admits them with their groups",
                 effect.principals.join(" or ")
             ));
-        } else if effect.kind() == EffectKind::OwnRolesEnd && mode == Mode::Apply {
+        } else if effect.kind() == EffectKind::OwnRolesEnd {
             refusals.push(format!(
                 "you would lose your own roles: declare {} for {}, or for one of your groups, under \
                  role_bindings",
@@ -336,9 +343,7 @@ fn lockouts(run: &DryRun<'_>, effects: &Effects, mode: Mode) -> Vec<String> {
             ));
         }
     }
-    if mode == Mode::Apply
-        && let Some(connector) = guards::deleted_own_connector(run)
-    {
+    if let Some(connector) = own_connector {
         refusals
             .push(format!("you could not sign in any more: declare {connector} under connectors"));
     }

@@ -6,6 +6,7 @@ use muster_log::{RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
 use muster_state::access::AccessRule;
 use muster_state::command::ReplicatedCommand as _;
+use muster_state::management::policies::Policy as StoredPolicy;
 use muster_state::rpcs;
 use muster_views::configuration::{EntryProblem, Policy};
 use muster_views::fleet::rfc3339;
@@ -59,7 +60,7 @@ impl Section for Policy {
         };
         run.execute(policies::command(run.before, request)?)?;
 
-        let current = run.after.management().policies().get(name).map(|it| it.message());
+        let current = run.after.management().policies().get(name).map(StoredPolicy::message);
         if current.is_none() && stored.is_none() {
             return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(policy.end))));
         }
