@@ -10,7 +10,6 @@ pub(crate) mod end_access;
 mod forgotten_accounts;
 mod handover;
 mod id_tokens;
-mod inheritance;
 mod locking;
 pub(crate) mod sessions;
 mod token_commands;

@@ -13,6 +13,7 @@ mod clients;
 mod codes;
 mod connectors;
 mod grants;
+mod inheritance;
 mod orphans;
 mod refusals;
 pub(crate) mod totp;

@@ -289,7 +289,7 @@ async fn d49_auth_output_matches_pachctl() {
         WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.
         Pachyderm auth token:
         another-root-token-of-the-tests-1234
-        2| Also store the new root token where you keep the old one, such as installation/root-token: a restore needs it. Keep the old one too, for the backups from before now.
+        2| Also store the new root token where you keep the old one, such as installation/root-token: a restore needs it. Keep the old one too, until the next backup is written.
         $ auth whoami
         2| error: provided auth token is corrupted or has expired (try logging in again)
         exit 1

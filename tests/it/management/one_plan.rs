@@ -49,11 +49,23 @@ async fn only_the_confirmed_plan_is_applied() {
     let plan = client.plan_configuration(with_token(request, ROOT_TOKEN)).await.unwrap();
 
     admin.ok("policy create unseen --all --group ops --role debugger --yes");
-    let request = ApplyConfigurationRequest { configuration, digest: plan.into_inner().digest };
+    let digest = plan.into_inner().digest;
+    let request = ApplyConfigurationRequest { configuration: configuration.clone(), digest };
     let refused = client.apply_configuration(with_token(request, ROOT_TOKEN)).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
     let stored = admin.ok("export policies");
     assert!(stored.contains("unseen") && !stored.contains("p-0"), "{stored}");
+
+    // A repeated request succeeds, although its plan is no longer the present one.
+    let request = PlanConfigurationRequest { configuration: configuration.clone(), preview: false };
+    let plan = client.plan_configuration(with_token(request, ROOT_TOKEN)).await.unwrap();
+    let request = ApplyConfigurationRequest { configuration, digest: plan.into_inner().digest };
+    for _ in 0..2 {
+        let mut request = with_token(request.clone(), ROOT_TOKEN);
+        request.metadata_mut().insert("muster-request-id", "once".parse().unwrap());
+        client.apply_configuration(request).await.unwrap();
+    }
+    assert!(!admin.ok("export policies").contains("unseen"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use muster_log::{Account, Person};
 
-use super::People;
+use super::claims::other_names;
 use crate::LogTime;
 use crate::auth::user_name::UserName;
 use crate::directory::findings::is_absent;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::has_given_up;
-use crate::provider::claims::other_names;
+use crate::people::People;
 
 /// A directory is rebuilt, and an account recreated, within this time.
 const RETURN_TIME_MAX: Duration = Duration::from_hours(24);
@@ -33,7 +33,7 @@ impl People<'_> {
     }
 
     /// Whether Muster, a policy or a managed cluster gives a role to this address, in any spelling.
-    pub(crate) fn has_roles(self, email: &str) -> bool {
+    fn has_roles(self, email: &str) -> bool {
         let user = UserName::of_address(email).into_principal();
         let is_user = |principal: &str| UserName::are_same(principal, &user);
         let mut at_muster = self.auth.bindings().iter().flat_map(|(_, binding)| binding.keys());
