@@ -32,7 +32,8 @@ def test_an_upgrade_loses_no_heartbeat(release):
         return release.run(*release.command(*arguments))
 
     muster("auth", "set", "enterprise", "onCall", "group:operations")
-    job = {"issuer": "https://ci.example", "audience": "https://muster.example/dex", "claims": {"ref": "main"}}
+    claims = {"project_id": "7", "ref": "main"}
+    job = {"issuer": "https://ci.example", "audience": "https://muster.example/dex", "claims": claims}
     release.write("job.json", json.dumps({"connectors": {"ci": {"name": "CI", "type": "job", "config": job}}}))
     muster("apply", "-f", "job.json", "--yes")
 
