@@ -1,12 +1,12 @@
 //! Runs the real commands of a request on a copy of the state, with the caller's permissions. That gives
 //! the effects of a plan, and the checks before a change that takes several log entries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{Caller, Internal, Rejection};
-use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_proto::v1::{Effect, EffectKind, Effects, Warning};
 use muster_replica::{Call, CallError};
 use muster_state::access::AccessRule;
 use muster_state::auth::bindings::Resource;
@@ -14,9 +14,10 @@ use muster_state::command::ReplicatedCommand;
 use muster_state::{LogTime, State, rpcs};
 use tonic::Status;
 
-use crate::coverage::{changed_declarations, warnings_of_change};
+use crate::declarations;
 use crate::effects::{Comparison, named};
 use crate::middleware::admission::RequestAdmission;
+use crate::plan_warnings::warnings_of_change;
 use crate::search::Search;
 
 /// Nobody reads more of them.
@@ -29,7 +30,7 @@ pub(crate) struct DryRun<'a> {
     /// The state after the commands that were executed so far.
     pub(crate) after: State,
     /// They become a part of the effects.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Warning>,
     caller: Caller,
     /// For the files of `muster apply`: the commands so far, which the server executes in its own name.
     of_files: Option<Vec<Kind>>,
@@ -150,14 +151,16 @@ impl DryRun<'_> {
         let mut effects = comparison.into_effects();
         effects.effects.extend(self.ended_own_roles());
 
-        effects.warnings.extend(warnings_of_change(self.before, &self.after, &effects.effects));
-        effects.warnings.extend_from_slice(&self.warnings);
+        let warnings = &mut effects.warning_details;
+        warnings.extend(warnings_of_change(self.before, &self.after, &effects.effects));
+        warnings.extend_from_slice(&self.warnings);
         if self.of_files.is_none() {
-            effects.warnings.extend(changed_declarations(self.before, &self.after));
+            warnings.extend(declarations::changed(self.before, &self.after));
         }
-        let mut seen = BTreeSet::new();
-        effects.warnings.retain(|text| seen.insert(text.clone()));
-        effects.warnings.truncate(WARNINGS_MAX);
+        let mut seen = HashSet::new();
+        warnings.retain(|warning| seen.insert(warning.clone()));
+        warnings.truncate(WARNINGS_MAX);
+        effects.warnings = warnings.iter().map(|warning| warning.text.clone()).collect();
         effects
     }
 

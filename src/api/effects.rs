@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_log::{IncidentKind, Severity};
-use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_proto::v1::{Effect, EffectKind, Effects, WarningKind};
 use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::silence::Silence;
@@ -17,6 +17,7 @@ use muster_views::similar::region_in_other_case;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use crate::plan_warnings::about;
 use crate::role_effects::ClusterRoles;
 
 pub(crate) struct Comparison<'a> {
@@ -114,9 +115,14 @@ impl<'a> Comparison<'a> {
         let mut warnings = Vec::new();
         for region in &self.entered_regions {
             let groups = self.after.state.fleet().counts().groups();
-            warnings.extend(region_in_other_case(region, groups.map(|(region, ..)| region)));
+            let text = region_in_other_case(region, groups.map(|(region, ..)| region));
+            warnings.extend(text.map(|it| about(WarningKind::SimilarRegion, "region", region, it)));
         }
-        Effects { digest: self.digest.finalize().to_vec(), warnings, ..self.sum.into_effects() }
+        Effects {
+            digest: self.digest.finalize().to_vec(),
+            warning_details: warnings,
+            ..self.sum.into_effects()
+        }
     }
 
     /// A confirmation does not hold for another silence or receiver with the same name.

@@ -3,6 +3,7 @@
 
 mod caller;
 mod coverage;
+mod declarations;
 mod doctor;
 mod dry_run;
 mod effects;
@@ -10,6 +11,7 @@ mod finalization;
 mod guards;
 mod middleware;
 mod owners;
+mod plan_warnings;
 mod principals;
 mod repetition;
 mod restarts;

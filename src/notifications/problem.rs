@@ -285,7 +285,7 @@ fn cluster_works_again(incident: &Incident) -> bool {
 }
 
 /// The component that an event about an outage blames.
-pub(crate) fn failed_component(event: &Event) -> Option<Component> {
+pub fn failed_component(event: &Event) -> Option<Component> {
     event.details.outage()?.failed_component()
 }
 

@@ -44,6 +44,7 @@ impl ReplicatedCommand for ApplyChanges {
                 ..Command::default()
             })?;
         }
+        copy.management.declare(&self.declared, &self.undeclared);
         *state = copy;
         Ok(())
     }

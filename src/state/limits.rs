@@ -450,6 +450,8 @@ pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
+/// Entries that are known to come from files: the clusters of the largest fleets, and all other kinds.
+pub const DECLARED_ENTRIES_MAX: usize = 20_000;
 
 /// Bytes of one policy: room for 200 users. More users belong in a group.
 pub const POLICY_BYTES_MAX: usize = 8 << 10;

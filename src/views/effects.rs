@@ -55,7 +55,8 @@ impl EffectSum {
 /// Splits effects into what must stay the same until their confirmation, and the numbers of incidents
 /// that are too many to name. Those change all the time in a large fleet.
 pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
-    let mut stable = Effects { warnings: Vec::new(), ..effects.clone() };
+    let mut stable =
+        Effects { warnings: Vec::new(), warning_details: Vec::new(), ..effects.clone() };
     let mut numbers = Vec::new();
     for effect in &mut stable.effects {
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())

@@ -49,6 +49,8 @@ pub struct Incident {
     #[serde(skip)]
     pub topic: Topic,
     #[serde(skip)]
+    pub failed_component: Option<String>,
+    #[serde(skip)]
     pub works_again: bool,
     #[serde(skip)]
     pub outage_seconds: Option<u64>,
@@ -144,6 +146,7 @@ impl From<FleetIncident> for Incident {
             severity: Severity::from(message.severity.as_str()),
             topic: Topic::of_alert(&message.alert),
             title: unless_empty(message.title),
+            failed_component: unless_empty(message.failed_component),
             acknowledgement: message.acknowledgement.map(|given| Acknowledgement {
                 time: given.time,
                 principal: unless_empty(given.principal),
@@ -195,16 +198,11 @@ impl Incident {
             format!("{subject}: {problem}")
         } else if self.works_again {
             format!("{subject} is up again")
-        } else if self.failed_component().is_some() {
+        } else if self.failed_component.is_some() {
             format!("{subject} is {problem}")
         } else {
             format!("{subject} is unknown: no heartbeat")
         }
-    }
-
-    /// Such as `object store`, from the problem `down: object store`.
-    pub fn failed_component(&self) -> Option<&str> {
-        self.problem.strip_prefix("down: ")
     }
 
     /// What the reader should do. A silence ends an incident, but not the outage of its `cluster`.

@@ -7,7 +7,7 @@ use muster_base::net::error_reason::ErrorReason;
 use muster_log::{AcknowledgeIncidents, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
 use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
-use muster_notifications::problem::ProblemDescription;
+use muster_notifications::problem::{ProblemDescription, failed_component};
 use muster_notifications::summary::{About, Summary};
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
@@ -225,6 +225,7 @@ fn incident_message(
         id: incident.id,
         alert: problem.alert.to_owned(),
         problem: problem.title.to_owned(),
+        failed_component: failed_component(event).map_or("", |it| it.name()).to_owned(),
         severity: severity_name(incident.severity()).to_owned(),
         subject: incident.subject.clone(),
         message: ProblemDescription::current_sentence(incident, state, now),

@@ -144,7 +144,7 @@ fn add_local_ends(document: &Document, plan: &mut ConfigurationPlan) {
 pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
     let Planned { server, document, configuration, plan } =
         Box::pin(command.input.plan(invocation, command.dry_run)).await?;
-    if command.dry_run || plan.changes.is_empty() {
+    if command.dry_run || (plan.changes.is_empty() && !plan.declares_entries) {
         return require_full_effect(&plan);
     }
 
@@ -171,8 +171,8 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     })?;
     require_full_effect(&plan)?;
     match command.input.remote.output {
-        Format::Table => output::data("All changes are applied.\n"),
-        Format::Json => Ok(()),
+        Format::Table if !plan.changes.is_empty() => output::data("All changes are applied.\n"),
+        Format::Table | Format::Json => Ok(()),
     }
 }
 

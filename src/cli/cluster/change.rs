@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
+use muster_proto::v1::{
+    ClusterFilter, Effects, IntervalSource, SetAttributesRequest, SetAttributesResponse,
+};
 use muster_system::saturating_cast;
+use muster_text::format_duration;
+use muster_views::cluster::Cluster;
 use muster_views::effects::clusters_text;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,6 +19,7 @@ use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::client::remote::{Format, Remote};
 use crate::cluster::effects::EffectJson;
+use crate::format::changes::{Settings, changes};
 use crate::output::{self, Exit, Failure};
 
 /// IDs in a plan for people.
@@ -47,6 +52,13 @@ pub(crate) struct Plan {
     /// The first ones, ordered by ID.
     pub(crate) ids: Vec<String>,
     pub(crate) effects: Effects,
+}
+
+impl From<SetAttributesResponse> for Plan {
+    fn from(response: SetAttributesResponse) -> Plan {
+        let effects = response.effects.unwrap_or_default();
+        Plan { clusters: response.changed, ids: response.ids, effects }
+    }
 }
 
 impl Plan {
@@ -102,7 +114,9 @@ impl ChangeOptions {
         server: &Server,
         request: SetAttributesRequest,
     ) -> Result<(), Failure> {
-        let plan = dry_run(server, &request).await?;
+        let response = dry_run(server, &request).await?;
+        show_changes(&response);
+        let plan = Plan::from(response);
         check_found(request.filter.as_ref(), &plan)?;
         if self.dry_run {
             return self.print("would change", &plan);
@@ -110,7 +124,7 @@ impl ChangeOptions {
 
         let filter = plan.filter().or(request.filter);
         let request = SetAttributesRequest { filter, ..request };
-        let current = Box::pin(async { Ok((dry_run(server, &request).await?, ())) });
+        let current = Box::pin(async { Ok((dry_run(server, &request).await?.into(), ())) });
         let action = format!("change {}", plan.text());
         let (plan, ()) = self.confirm(&action, plan, (), current).await?;
 
@@ -125,7 +139,7 @@ impl ChangeOptions {
             }
             changed = send(server, request) => changed?,
         };
-        self.print("changed", &Plan { effects: plan.effects, ..changed })
+        self.print("changed", &Plan { effects: plan.effects, ..changed.into() })
     }
 
     /// Shows the effects, and asks about side effects or several clusters. `current` makes the plan
@@ -203,16 +217,44 @@ async fn interruption() -> Option<u8> {
     }
 }
 
-async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan, Failure> {
+async fn dry_run(
+    server: &Server,
+    request: &SetAttributesRequest,
+) -> Result<SetAttributesResponse, Failure> {
     send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await
 }
 
-async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
+async fn send(
+    server: &Server,
+    request: SetAttributesRequest,
+) -> Result<SetAttributesResponse, Failure> {
     let response = server.call(server.fleet().set_attributes(request)).await;
-    let response =
-        response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
-    let effects = response.effects.unwrap_or_default();
-    Ok(Plan { clusters: response.changed, ids: response.ids, effects })
+    response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))
+}
+
+fn show_changes(response: &SetAttributesResponse) {
+    let after = Cluster::all(response.after.clone());
+    for (old, new) in Cluster::all(response.before.clone()).iter().zip(&after) {
+        for line in changes(&settings(old), &settings(new)).lines() {
+            output::write_stderr_line(&format!("{}: {line}", old.id));
+        }
+    }
+}
+
+fn settings(cluster: &Cluster) -> Settings {
+    let interval =
+        cluster.interval.filter(|_| cluster.interval_source == IntervalSource::Configured);
+    vec![
+        ("region", cluster.region.clone()),
+        ("tier", cluster.tier.clone()),
+        ("labels", cluster.label_pairs().join(",")),
+        (
+            "interval",
+            interval.map_or("learned".to_owned(), |it| {
+                format_duration(saturating_cast(it.as_millis()))
+            }),
+        ),
+    ]
 }
 
 /// Fails if nothing matches the filter, or one of its IDs is unknown.

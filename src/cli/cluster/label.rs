@@ -7,7 +7,6 @@ use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
 use super::list::fetch_page;
 use super::no_match;
-use super::update::show_changes;
 use crate::client::connect::{Invocation, Server};
 use crate::output::{self, Exit, Failure};
 
@@ -34,7 +33,6 @@ impl Label {
             warn_if_reported(&server, filter.clone(), key).await;
         }
         let request = SetAttributesRequest { filter: Some(filter), ..changes };
-        show_changes(&server, &request).await;
         self.options.change(&server, request).await
     }
 }

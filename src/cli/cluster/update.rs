@@ -3,18 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{ListRequest, SetAttributesRequest};
+use muster_proto::v1::SetAttributesRequest;
 use muster_state::selector::{REGION, TIER};
-use muster_text::{format_duration, go_duration};
-use muster_views::cluster::Cluster;
+use muster_text::go_duration;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
 use super::ids::split_ids;
-use super::list::fetch_page;
-use crate::client::connect::{Invocation, Server};
-use crate::format::changes::{Settings, changes};
-use crate::output::{self, Failure};
+use crate::client::connect::Invocation;
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
@@ -87,53 +84,6 @@ impl Update {
             set_labels: label.into_iter().collect(),
             ..SetAttributesRequest::default()
         };
-        show_changes(&server, &request).await;
         self.options.change(&server, request).await
     }
-}
-
-/// Clusters whose old and new values are shown.
-const DESCRIBED_MAX: u32 = 10;
-
-pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest) {
-    let list = ListRequest {
-        filter: request.filter.clone(),
-        page_size: DESCRIBED_MAX,
-        ..ListRequest::default()
-    };
-    // The change itself reports an invalid filter or a missing permission.
-    let Ok(page) = fetch_page(server, list).await else { return };
-    for old in Cluster::all(page.clusters) {
-        let lines = changes(&settings(&old, request), &settings(&changed(&old, request), request));
-        for line in lines.lines() {
-            output::write_stderr_line(&format!("{}: {line}", old.id));
-        }
-    }
-}
-
-fn changed(cluster: &Cluster, request: &SetAttributesRequest) -> Cluster {
-    let mut cluster = cluster.clone();
-    cluster.region = request.region.clone().unwrap_or(cluster.region);
-    cluster.tier = request.tier.clone().unwrap_or(cluster.tier);
-    cluster.interval = request.interval.and_then(|it| it.try_into().ok()).or(cluster.interval);
-    cluster.labels.extend(request.set_labels.clone());
-    cluster.labels.retain(|key, _| {
-        !request.remove_labels.contains(key) || cluster.reported_labels.contains(key)
-    });
-    cluster
-}
-
-fn settings(cluster: &Cluster, request: &SetAttributesRequest) -> Settings {
-    let interval =
-        match cluster.interval.filter(|_| request.interval.is_some()).map(|it| it.as_secs()) {
-            None => String::new(),
-            Some(0) => "learned".to_owned(),
-            Some(seconds) => format_duration(seconds.saturating_mul(1000)),
-        };
-    vec![
-        ("region", cluster.region.clone()),
-        ("tier", cluster.tier.clone()),
-        ("labels", cluster.label_pairs().join(",")),
-        ("interval", interval),
-    ]
 }

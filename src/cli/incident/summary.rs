@@ -42,7 +42,7 @@ fn problem(
         let times = incident.opened_at.zip(response.time);
         let age = times.map_or(0, |(opened, now)| milliseconds_between(&opened, &now));
         let mut remarks = vec![format_duration(age)];
-        remarks.extend(incident.failed_component().map(|it| escape_line(it).to_string()));
+        remarks.extend(incident.failed_component.as_ref().map(|it| escape_line(it).to_string()));
         if incident.works_again {
             remarks.push("works again, not yet stable".to_owned());
         }
@@ -52,7 +52,7 @@ fn problem(
         format!("{} ({})", escape_line(text), remarks.join(", "))
     };
     let text = if let Some(state) = alert.strip_prefix(CLUSTER_ALERT) {
-        let is_down = !shown.is_empty() && shown.iter().all(|it| it.failed_component().is_some());
+        let is_down = !shown.is_empty() && shown.iter().all(|it| it.failed_component.is_some());
         let state = if is_down { "Down" } else { state };
         let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
         format!("{severity}: {}: {}", clusters_text(*total, state), names.join(", "))

@@ -50,7 +50,7 @@ use crate::level::{AppliedEntry, Feature};
 use crate::license::StoredLicense;
 use crate::monitoring::Monitoring;
 use crate::quarantine::Quarantine;
-use crate::{LogTime, State};
+use crate::{LogTime, State, limits};
 
 /// The access rule of the commands that decide about roles in managed clusters. The caller of such
 /// a command can become an administrator of these clusters.
@@ -73,6 +73,7 @@ pub struct Management {
     pub(crate) users: KnownUsers,
     announced_ca: Option<AnnouncedCa>,
     access_reports: AccessReports,
+    declared: imbl::OrdSet<String>,
 }
 
 impl Management {
@@ -108,6 +109,20 @@ impl Management {
 
     pub fn users(&self) -> &KnownUsers {
         &self.users
+    }
+
+    /// The entries that files declare, such as `receiver:ops`. Policies and silences store that themselves.
+    pub fn declared(&self) -> &imbl::OrdSet<String> {
+        &self.declared
+    }
+
+    /// Beyond the limit, a change of an entry merely gets no warning.
+    pub(crate) fn declare(&mut self, added: &[String], removed: &[String]) {
+        for key in removed {
+            self.declared.remove(key);
+        }
+        let room = limits::DECLARED_ENTRIES_MAX.saturating_sub(self.declared.len());
+        self.declared.extend(added.iter().take(room).cloned());
     }
 
     pub(super) fn next_revision(&mut self, now: LogTime) -> u64 {

@@ -44,6 +44,7 @@ impl Management {
             .chain(chunks!(orphaned_locks: self.locks_of_deleted_clusters.values().cloned()))
             .chain(chunks!(gaps: self.gaps.iter().copied()))
             .chain(chunks!(access_parts: self.access_reports.parts().cloned()))
+            .chain(chunks!(declared: self.declared.iter().cloned()))
             .map(Kind::Management)
     }
 
@@ -52,6 +53,7 @@ impl Management {
         usize::from(self.counters != ManagementCounters::default())
             + self.discarded.len()
             + self.gaps.len()
+            + self.declared.len()
             + self.access_reports.parts().count()
             + usize::from(self.announced_ca.is_some())
             + self.locks_of_deleted_clusters.len()
@@ -76,6 +78,7 @@ impl Management {
             gaps,
             announced_ca,
             access_parts,
+            declared,
         } = records;
 
         if let Some(counters) = counters {
@@ -86,6 +89,7 @@ impl Management {
         }
         self.discarded.extend(discarded);
         self.gaps.extend(gaps);
+        self.declared.extend(declared);
         self.keep_orphaned_locks(orphaned_locks);
 
         for cluster in clusters {

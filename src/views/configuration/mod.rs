@@ -112,7 +112,7 @@ fn selector_of(clusters: Option<Vec<String>>, labels: String) -> Result<String, 
 
 /// An entry must say which clusters it is for, in exactly one way.
 fn check_choice(all: bool, selector: Option<&str>, has_ids: bool) -> Result<(), EntryProblem> {
-    if selector.is_some_and(|it| it.trim().is_empty()) {
+    if selector.is_some_and(|it| it.split(',').all(|term| term.trim().is_empty())) {
         return Err(EntryProblem::new("selector", EMPTY_SELECTOR));
     }
     match (all, selector.is_some() || has_ids) {

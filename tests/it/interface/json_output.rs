@@ -1,6 +1,7 @@
 //! The keys in the JSON output of commands, and in the requests to webhooks.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::{Deserializer, Value};
 
@@ -128,7 +129,7 @@ async fn keys_of_json_output_stay() {
     let mut recorder = Recorder { cli, list: List::default(), key_flag: key.clone() };
     fs::write(recorder.cli.home().join("root"), ROOT_TOKEN).unwrap();
 
-    record_fleet(&mut recorder, &replicas).await;
+    record_fleet(&mut recorder, &mut replicas).await;
     record_administration(&mut recorder, &replicas);
     record_lists(&mut recorder);
     record_users(&mut recorder);
@@ -148,7 +149,7 @@ async fn keys_of_json_output_stay() {
 }
 
 /// A cluster stops its heartbeats, and a webhook fails to accept the event.
-async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
+async fn record_fleet(recorder: &mut Recorder, replicas: &mut Replicas) {
     let webhook = WebhookServer::start(|_| Some(500));
     let url = webhook.url.clone();
     recorder.run(&format!("receiver create webhook first {url}"));
@@ -178,7 +179,7 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record_with("incident describe", &id, &["/timeline/0", "/deliveries/0"]);
     recorder.record_with("status", "", &["/open_incidents/incidents/0"]);
     recorder.record("cluster list", "");
-    recorder.record("cluster report", "");
+    record_report(recorder, replicas).await;
     recorder.record("cluster events", "");
     let receiver = ["/receivers/0/failed/0", "/receivers/0/attempts/0"];
     recorder.record_with("receiver list", "", &receiver);
@@ -196,6 +197,16 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.run("license delete-cluster --id=spare");
     watch.record_until(recorder, "\"removed\"");
     events.record_until(recorder, "spare");
+}
+
+/// The report has an excused time only after heartbeats were missed while Muster did not run.
+async fn record_report(recorder: &mut Recorder, replicas: &mut Replicas) {
+    recorder.run("cluster update spare --interval=1s");
+    replicas.client(0).heartbeat("spare", "secret-of-spare", "2.11.6").await.unwrap();
+    replicas.terminate(0);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    restart_alone(replicas);
+    recorder.record_with("cluster report", "", &["/clusters/0/history/0", "/clusters/1/excused/0"]);
 }
 
 /// A command that prints a line of JSON for each change.

@@ -1,5 +1,7 @@
 //! The server plans and writes the files of `muster apply` as a whole.
 
+use std::time::Instant;
+
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{
     ApplyConfigurationRequest, Configuration, ConfigurationSection, PlanConfigurationRequest,
@@ -9,10 +11,12 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::administrator::Administrator;
-use crate::support::auth::{ROOT_TOKEN, with_token};
+use crate::api::json_client::Server;
+use crate::support::auth::{ROOT_TOKEN, activate_auth, root_cli, with_token};
 use crate::support::cli::Cli;
+use crate::support::process::Process;
 use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
-use crate::support::replicas::{Replicas, Setup, deferred_at};
+use crate::support::replicas::{Replicas, Setup, deferred_at, muster};
 use crate::support::test_pachd::TestPachd;
 
 fn policies(prefix: &str, count: usize) -> Value {
@@ -137,7 +141,27 @@ async fn files_and_commands_keep_to_their_own_entries() {
     let plan = admin.ok("policy update p-0 --description edited --dry-run");
     assert!(plan.contains("the next muster apply restores it"), "{plan}");
 
-    for selector in ["''", "' '", ""] {
+    let files = json!({
+        "receivers": {"ops": {"kind": "slack", "urls": ["https://chat.example/ops"]}},
+        "role_bindings": {"group:ops": ["fleetViewer"]},
+        "clusters": {"a": {"tier": "test"}},
+        "clients": {"app": {"name": "App", "public": true}},
+    });
+    admin.ok("license add-cluster --id a --address grpc://a.example:30650");
+    admin.ok("auth set enterprise fleetViewer group:ops");
+    admin.write("all.json", &files.to_string());
+    admin.ok("apply -f all.json --yes");
+    for (command, entry) in [
+        ("receiver pause ops", "receiver ops"),
+        ("receiver delete ops --yes", "receiver ops"),
+        ("auth set enterprise none group:ops", "role binding group:ops"),
+        ("cluster update a --tier production --yes", "cluster a"),
+        ("idp delete-client app --yes", "client app"),
+    ] {
+        admin.fails(command, 0, &format!("a file declares the {entry}, so"));
+    }
+
+    for selector in ["''", "' '", "','", ""] {
         let grant = "principals: ['group:interns'], roles: [clusterAdmin]";
         admin.write("all.yaml", &format!("policies:\n  p-0: {{{grant}, selector: {selector} }}"));
         admin.fails("apply -f all.yaml --yes", 2, "all: true");
@@ -181,4 +205,62 @@ async fn a_changed_connector_must_still_admit_an_administrator() {
     files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trout"]);
     admin.write("all.json", &files.to_string());
     admin.ok("apply -f all.json --yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_json_api_has_the_guards_and_the_kinds_of_warnings() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "a data key of more than thirty-two bytes").unwrap();
+    let server = Server::start(&[&format!("--data-key-file={}", key.path().display())]);
+    activate_auth(&server.replicas.client(0)).await;
+    let pachd = TestPachd::start(11).await;
+    let cli = root_cli(&server.replicas, 0);
+    cli.ok_with(&["idp", "set-config"], "issuer: http://127.0.0.1:1/");
+    cli.ok(&["cluster", "create", "a", "--cluster", &pachd.address, "--yes"]);
+    let policy = json!({"name": "p", "selector": "team=none", "principals": ["group:g"], "roles": ["repoReader"]});
+    let steps = json!({"steps": [{"deleteClient": "a"}, {"setPolicy": {"policy": policy}}]});
+    let plan = server.ok("muster.v1.Management/Plan", ROOT_TOKEN, &steps.to_string());
+    let effects = &plan["effects"];
+    assert!(effects["effects"].to_string().contains("EFFECT_KIND_CLIENT_LOGINS_END"), "{plan}");
+    let warnings = effects["warningDetails"].as_array().unwrap();
+    let found = warnings.iter().find(|it| it["kind"] == "WARNING_KIND_MISSING_CLUSTERS");
+    assert_eq!(found.unwrap()["subject"], "policy:p");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_leader_or_client_leaves_the_old_state_or_the_new_one() {
+    let mut replicas = Replicas::start(3);
+    replicas.client(0).activate(&crate::support::authority::code()).await.unwrap();
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let write = |round: u32| {
+        let files = json!({"policies": policies(&format!("r{round}"), 100)});
+        std::fs::write(cli.home().join("all.json"), files.to_string()).unwrap();
+    };
+    let apply = ["apply", "-f", "all.json", "--prune", "--yes"];
+    write(0);
+    let start = Instant::now();
+    cli.ok(&apply);
+    let duration = start.elapsed();
+
+    for round in 1..=8 {
+        write(round);
+        let leader = replicas.leader().await;
+        let mut command = muster();
+        command.env("HOME", cli.home()).current_dir(cli.home()).args(apply);
+        let client = Process::spawn("apply", &mut command, &cli.home().join("apply.log"));
+        // The moments are spread over the time that an undisturbed command takes.
+        tokio::time::sleep(duration * round / 8).await;
+        if round % 2 == 0 {
+            replicas.kill(leader);
+            replicas.launch(leader);
+            replicas.wait_ready();
+        }
+        drop(client);
+
+        let stored: Value =
+            serde_json::from_str(&cli.ok(&["export", "policies", "-o=json"])).unwrap();
+        let names = stored["policies"].as_object().unwrap().keys();
+        let rounds: Vec<_> = names.map(|name| name.split('-').next().unwrap()).collect();
+        assert!(rounds.len() == 100 && rounds.iter().all(|it| *it == rounds[0]), "{rounds:?}");
+    }
 }

@@ -65,7 +65,14 @@ async fn the_plan_of_a_random_configuration_equals_the_change_that_follows() {
     for seed in 0..20 {
         admin
             .write("all.json", &random_configuration(&mut StdRng::seed_from_u64(seed)).to_string());
+        let mut previews = Vec::new();
+        for roles in ["accessViewer", "clusterAdmin"] {
+            admin.with_roles(roles, || {
+                previews.push(admin.json("apply --prune --dry-run -f all.json"))
+            });
+        }
         let plan = admin.json("apply --prune --yes -f all.json");
+        assert!(previews.iter().all(|it| it["changes"] == plan["changes"]), "seed {seed}");
         let planned = |kind: &str| -> BTreeSet<String> {
             let effects = items(&plan["effects"]).filter(|effect| effect["kind"] == kind);
             effects.flat_map(|effect| grants(effect, &effect["ids"])).collect()

@@ -21,6 +21,8 @@ use crate::times::check_time;
 
 /// IDs in a response.
 pub(super) const SHOWN_MAX: usize = 100;
+/// Clusters whose old and new values a dry run returns.
+pub(super) const DESCRIBED_MAX: usize = 10;
 
 /// The rule of the request's command, so that a denial recommends a role that suffices for all of it.
 pub(super) fn access_rule(request: &SetAttributesRequest) -> AccessRule {

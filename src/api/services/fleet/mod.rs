@@ -134,7 +134,14 @@ impl fleet_server::Fleet for FleetService {
         let is_dry_run = request.dry_run;
         let rehearse = move |run: &mut DryRun<'_>| {
             let change = attributes::rehearse(run, &request)?;
+            let described = |state: &State| {
+                let ids = change.ids.iter().take(attributes::DESCRIBED_MAX).filter(|_| is_dry_run);
+                let clusters = ids.filter_map(|id| Some((id, state.fleet().get(id)?)));
+                clusters.map(|(id, it)| fleet_cluster(state, id, it, run.now)).collect()
+            };
             let response = SetAttributesResponse {
+                before: described(run.before),
+                after: described(&run.after),
                 changed: saturating_cast::<u64>(change.ids.len()),
                 ids: change.ids.iter().take(attributes::SHOWN_MAX).cloned().collect(),
                 time: run.now.to_proto(),

@@ -18,11 +18,13 @@ use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::identity::accounts::AccountRef;
+use muster_views::configuration;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error, with_warnings};
+use crate::declarations::warning_if_declared;
 use crate::owners::refuse_if_owned;
 
 /// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
@@ -85,6 +87,8 @@ impl IdentityService {
         if let Some(change) = self.totp_change(Some(current), &checked) {
             warnings.insert(0, format!("connector {id}: {change}"));
         }
+        warnings
+            .extend(warning_if_declared::<configuration::Connector>(&state, &id).map(|it| it.text));
         Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings))
     }
 

@@ -7,18 +7,20 @@ use muster_log::{
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ClientUpdate, EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,
-    SetSilenceRequest, StartMaintenanceRequest,
+    SetSilenceRequest, StartMaintenanceRequest, WarningKind,
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::access::INCIDENT_RESPONSE;
+use muster_views::configuration::Client;
 use tonic::{Code, Status};
 
 use super::{ManagementService, policies};
-use crate::coverage::all_gaps;
+use crate::declarations::warning_if_declared;
 use crate::dry_run::DryRun;
 use crate::guards;
+use crate::plan_warnings::{about, all_gaps};
 use crate::services::fleet::{attributes, silences};
 use crate::services::notification;
 
@@ -80,10 +82,15 @@ fn rehearse(
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::SetSilence(request) => {
-            let rehearsed = silences::set(run, &SetSilenceRequest { dry_run: false, ..request })?;
-            if rehearsed.response.removes_time {
+            let request = SetSilenceRequest { dry_run: false, ..request };
+            if silences::set(run, &request)?.response.removes_time {
                 let text = "this removes silenced time. To keep both silences, create one with another name";
-                run.warnings.push(text.to_owned());
+                run.warnings.push(about(
+                    WarningKind::ShorterSilence,
+                    "silence",
+                    &request.name,
+                    text.to_owned(),
+                ));
             }
             Ok(())
         }
@@ -110,6 +117,8 @@ fn rehearse(
         Step::DeleteClient(id) => run.execute(DeleteClient { id }),
         Step::DeleteConnector(id) => run.execute(DeleteConnector { id }),
         Step::UpdateClient(ClientUpdate { id, redirect_uris }) => {
+            // The step lacks the other fields of the update.
+            run.warnings.extend(warning_if_declared::<Client>(run.before, &id));
             let redirect_uris = Some(Texts { texts: redirect_uris });
             run.execute(UpdateClient { id, redirect_uris, ..UpdateClient::default() })
         }

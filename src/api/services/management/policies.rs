@@ -17,8 +17,9 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::coverage::{added_principals, gaps_of_selector, principal_gaps};
+use crate::coverage::{gaps_of_selector, principal_gaps};
 use crate::dry_run::DryRun;
+use crate::plan_warnings::added_principals;
 use crate::principals::Judge;
 use crate::repetition;
 

@@ -13,6 +13,7 @@ use muster_views::roles;
 use tonic::Status;
 
 use crate::dry_run::DryRun;
+use crate::plan_warnings::unknown_principal;
 use crate::principals::{Judge, present_names};
 
 pub(super) fn rehearse(run: &mut DryRun<'_>, request: ServerRoles) -> Result<RoleChange, Status> {
@@ -31,7 +32,7 @@ pub(super) fn rehearse(run: &mut DryRun<'_>, request: ServerRoles) -> Result<Rol
         if !force {
             judge.check(&principal)?;
         }
-        run.warnings.extend(judge.remark(&principal));
+        run.warnings.extend(unknown_principal(&judge, &principal));
     }
     Ok(RoleChange { inherited: inherited_roles(&run.after, &principal), ..change })
 }

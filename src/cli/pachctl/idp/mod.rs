@@ -157,6 +157,9 @@ async fn confirm_effects(server: &Server, step: Step, yes: bool) -> Result<(), F
         }
         Err(_) => return Ok(()),
     };
+    for warning in &effects.warnings {
+        output::write_stderr_line(&format!("warning: {warning}"));
+    }
     if effects.effects.is_empty() {
         return Ok(());
     }

@@ -15,7 +15,7 @@ fn apply(world: &mut World, steps: &[&str], caller: &str, version: &str) -> (Str
         steps: steps.iter().map(step).collect(),
         if_version: version.to_owned(),
         caller: entry.caller.clone(),
-        context: None,
+        ..ApplyChanges::default()
     };
     entry.kind = Some(changes.into());
     let reply = format_reply(&world.replica.apply(&entry));

@@ -9,7 +9,7 @@ use muster_log::{ChangeSilences, EndMaintenance, SilenceChange, StartMaintenance
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_monitoring::silences::{Change, Sender, SilencePlan};
 use muster_proto::v1::set_silence_request::Length;
-use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult};
+use muster_proto::v1::{EndSilenceRequest, SetSilenceRequest, SilenceResult, Warning, WarningKind};
 use muster_replica::status::{id_without_spaces, partly_done, required};
 use muster_replica::{Call, CallError};
 use muster_state::fleet::silence::Silence;
@@ -21,8 +21,8 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::FleetService;
-use crate::coverage::{dropped_choices, no_longer_limited};
 use crate::dry_run::DryRun;
+use crate::plan_warnings::{about, about_request, dropped_choices, no_longer_limited};
 use crate::repetition;
 use crate::times::check_time;
 
@@ -113,7 +113,7 @@ pub(crate) fn set(
     let starts_beside = plan.stored().any(Silence::is_immediate);
     if starts_beside && named.iter().any(is_kept) {
         let text = "another silence has the same name, and stays unchanged";
-        run.warnings.push(text.to_owned());
+        run.warnings.push(about(WarningKind::OtherSilence, "silence", &edit.name, text.to_owned()));
     }
     run.warnings.extend(dropped_restrictions(&plan));
     warn_of_remaining(run, request.remove_clusters.iter().map(String::as_str));
@@ -131,7 +131,8 @@ pub(crate) fn end(
     }
     // The silence of a deleted cluster is over, and that of the others must still end.
     if let Err(status) = check_registered(run, request.clusters.iter()) {
-        run.warnings.push(status.message().to_owned());
+        let text = status.message().to_owned();
+        run.warnings.push(about(WarningKind::MissingClusters, "silence", &request.name, text));
     }
 
     let fleet = run.after.fleet();
@@ -155,17 +156,14 @@ pub(crate) fn end(
     Ok(Rehearsed { writes, response })
 }
 
-fn dropped_restrictions(plan: &SilencePlan) -> Option<String> {
+fn dropped_restrictions(plan: &SilencePlan) -> Option<Warning> {
     let old = plan.previous.first()?;
     let old_choice = ClusterChoice {
         ids: old.ids().to_vec(),
         labels: old.selector().unwrap_or_default().to_owned(),
     };
     let new_choice = ClusterChoice { ids: Vec::new(), labels: plan.selector()?.to_owned() };
-    no_longer_limited(
-        &format!("the silence {}", old.name),
-        &dropped_choices(&old_choice, &new_choice),
-    )
+    no_longer_limited("silence", &old.name, &dropped_choices(&old_choice, &new_choice))
 }
 
 fn named(run: &DryRun<'_>, name: &str) -> Vec<Silence> {
@@ -227,11 +225,12 @@ pub(super) fn warn_of_remaining<'a>(run: &mut DryRun<'_>, ids: impl Iterator<Ite
         stored::covering(state, id, cluster, run.now)
             .into_iter()
             .map(|it| remaining_warning(id, &it, state.time()))
+            .map(|text| about(WarningKind::OtherSilence, "cluster", id, text))
     });
 
     run.warnings.extend(warnings.by_ref().take(REMAINING_MAX));
     if warnings.next().is_some() {
-        run.warnings
-            .push("further silences remain. To see them, run: muster silence list".to_owned());
+        let text = "further silences remain. To see them, run: muster silence list";
+        run.warnings.push(about_request(WarningKind::OtherSilence, text));
     }
 }

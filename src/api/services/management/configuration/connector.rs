@@ -6,6 +6,7 @@ use futures::future::join_all;
 use muster_identity::{connectors, validation};
 use muster_log::{CreateConnector, DeleteConnector, UpdateConnector};
 use muster_pachyderm::identity_v2::IdpConnector;
+use muster_proto::v1::WarningKind;
 use muster_state::access::AccessRule;
 use muster_state::command::ReplicatedCommand as _;
 use muster_state::{State, rpcs};
@@ -18,6 +19,7 @@ use super::change::{Change, Outcome};
 use super::planner::Planned;
 use super::section::{Context, Secrets, Section};
 use crate::dry_run::DryRun;
+use crate::plan_warnings::about;
 use crate::services::identity::IdentityService;
 use crate::services::identity::connectors::{issuer, warnings};
 
@@ -92,7 +94,9 @@ impl Section for Connector {
             run.execute(CreateConnector { connector })?;
         }
 
-        run.warnings.extend(warnings(run.before, &checked));
+        let texts = warnings(run.before, &checked).into_iter();
+        run.warnings
+            .extend(texts.map(|it| about(WarningKind::ConnectorSetting, "connector", name, it)));
         if identity.stops_following(old, &checked) {
             change.notes.push(STOPS_FOLLOWING.to_owned());
         }

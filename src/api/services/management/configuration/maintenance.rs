@@ -18,6 +18,7 @@ use crate::services::identity::IdentityService;
 impl Section for Maintenance {
     const READ: AccessRule = rpcs::FLEET_READ;
     const CHANGE: AccessRule = INCIDENT_RESPONSE;
+    const STORES_DECLARATION: bool = true;
 
     type Stored = MaintenanceWindow;
 

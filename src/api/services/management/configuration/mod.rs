@@ -71,7 +71,7 @@ pub(super) async fn apply(
         return Ok(response);
     }
 
-    let Planned { plan, steps, .. } =
+    let Planned { plan, command, .. } =
         service.plan_files(&call, &state, configuration, Mode::Apply).await?;
     if plan.digest != digest || !plan.problems.is_empty() {
         return Err(Status::aborted("the plan is no longer the one shown, nothing was changed"));
@@ -80,7 +80,7 @@ pub(super) async fn apply(
         return Err(Status::failed_precondition(plan.refusals.join("; ")));
     }
     let call = repetition::with_response(call, &ApplyConfigurationResponse {});
-    Box::pin(write::write(service.server, call, &state, steps)).await?;
+    Box::pin(write::write(service.server, call, &state, command)).await?;
     Ok(ApplyConfigurationResponse {})
 }
 

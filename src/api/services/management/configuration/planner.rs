@@ -1,13 +1,13 @@
 //! Compares all sections with the state, and finds the steps and their effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use muster_identity::validation::CheckedConnector;
-use muster_log::{Command, ConfirmPolicies};
+use muster_log::{ApplyChanges, ConfirmPolicies};
 use muster_proto::v1::{
     ChangeAction, Configuration, ConfigurationPlan, ConfigurationSecret, EffectKind, Effects,
-    EntryChange, EntryRemark,
+    EntryChange, EntryRemark, WarningKind,
 };
 use muster_replica::CallError;
 use muster_state::level::Feature;
@@ -23,10 +23,11 @@ use tonic::{Code, Status};
 use super::change::{Change, Outcome};
 use super::section::{Context, Secrets, Section};
 use super::write;
-use crate::coverage::{all_gaps, unknown_id};
+use crate::coverage::unknown_id;
 use crate::dry_run::DryRun;
-use crate::guards;
+use crate::plan_warnings::{about_request, all_gaps};
 use crate::services::identity::IdentityService;
+use crate::{declarations, guards};
 
 /// The kind of the change that confirms the policies after a restore.
 const RESTORED: &str = "restored";
@@ -42,7 +43,8 @@ pub(super) enum Mode {
 #[derive(Default)]
 pub(super) struct Planned {
     pub(super) plan: ConfigurationPlan,
-    pub(super) steps: Vec<Command>,
+    /// It has the steps, and the entries that become declared or undeclared.
+    pub(super) command: ApplyChanges,
     pub(super) connectors: Vec<CheckedConnector>,
     pub(super) uses_secrets: bool,
 }
@@ -135,7 +137,39 @@ impl<'a, 'run> Planner<'a, 'run> {
         if !is_atomic {
             self.plan_undeclared(&entries, &stored)?;
         }
+        if is_atomic && !K::STORES_DECLARATION && self.run.check_access(K::CHANGE).is_ok() {
+            self.plan_declarations(&entries, &stored);
+        }
         Ok(Some(entries))
+    }
+
+    /// Without `prune`, an entry that these files lack may belong to other files, so it stays declared.
+    fn plan_declarations<K: Section>(
+        &mut self,
+        entries: &BTreeMap<String, K>,
+        stored: &BTreeMap<String, K::Stored>,
+    ) {
+        let known = self.run.before.management().declared();
+        let Planned { plan, command, .. } = &mut self.planned;
+        let skipped = plan.skipped.iter().filter(|it| it.kind == K::NOUN);
+        let skipped: BTreeSet<&String> = skipped.map(|it| &it.name).collect();
+        let changed = plan.changes.iter().filter(|it| it.kind == K::NOUN);
+        let changed: BTreeSet<&String> = changed.map(|it| &it.name).collect();
+        let is_owned = |name: &&String| {
+            changed.contains(name)
+                || (!skipped.contains(name) && stored.get(*name).is_some_and(K::is_declarable))
+        };
+        let keys = entries.keys().filter(is_owned).map(|name| declarations::key::<K>(name));
+        command.declared.extend(keys.filter(|key| !known.contains(key)));
+        plan.declares_entries = !command.declared.is_empty();
+
+        if self.files.prune {
+            let prefix = declarations::key::<K>("");
+            let is_dropped = |key: &&String| {
+                key.strip_prefix(&prefix).is_some_and(|it| !entries.contains_key(it))
+            };
+            command.undeclared.extend(known.iter().filter(is_dropped).cloned());
+        }
     }
 
     fn may_preview(&self) -> bool {
@@ -288,9 +322,9 @@ impl<'a, 'run> Planner<'a, 'run> {
         let mut effects = run.effects();
         effects.effects.extend(guards::effects(self.identity.server, run));
 
-        planned.steps = write::steps(run);
-        plan.refusals.extend(write::obstacle(run, &planned.steps));
-        match write::authorize(run, &planned.steps) {
+        planned.command.steps = write::steps(run);
+        plan.refusals.extend(write::obstacle(run, &planned.command));
+        match write::authorize(run, &planned.command.steps) {
             Err(status) if status.code() == Code::PermissionDenied && may_preview => {
                 self.is_preview = true;
             }
@@ -309,6 +343,7 @@ impl<'a, 'run> Planner<'a, 'run> {
         if self.is_preview {
             let text =
                 "your roles allow only a preview, which does not show whether a secret changes";
+            effects.warning_details.insert(0, about_request(WarningKind::OnlyPreview, text));
             effects.warnings.insert(0, text.to_owned());
             effects.digest.clear();
         } else {

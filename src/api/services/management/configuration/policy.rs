@@ -21,6 +21,7 @@ use crate::services::management::policies;
 impl Section for Policy {
     const READ: AccessRule = rpcs::FLEET_READ;
     const CHANGE: AccessRule = SetAccessPolicy::ACCESS;
+    const STORES_DECLARATION: bool = true;
 
     type Stored = AccessPolicy;
 

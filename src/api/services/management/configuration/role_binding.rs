@@ -61,7 +61,7 @@ impl Section for RoleBinding {
 
         let [old, new] = [stored, Some(self)]
             .map(|binding| json!({ "roles": binding.filter(|it| !it.0.is_empty()) }));
-        let notes = run.warnings.split_off(known_warnings);
+        let notes = run.warnings.drain(known_warnings..).map(|it| it.text).collect();
         Ok(Outcome::Change(Change { notes, ..Change::between(Some(&old), &new) }))
     }
 

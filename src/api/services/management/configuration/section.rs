@@ -19,6 +19,9 @@ pub(super) trait Section: Kind {
     const CHANGE: AccessRule;
 
     /// An entry as the server has it, possibly with secrets.
+    /// Whether the stored entry itself says that a file declares it.
+    const STORES_DECLARATION: bool = false;
+
     type Stored;
 
     /// All stored entries, or at least those that these entries of the files need.

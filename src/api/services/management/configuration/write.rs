@@ -97,11 +97,11 @@ pub(super) fn authorize(run: &DryRun<'_>, steps: &[Command]) -> Result<(), Statu
 }
 
 /// Why the steps cannot be written.
-pub(super) fn obstacle(run: &DryRun<'_>, steps: &[Command]) -> Option<String> {
+pub(super) fn obstacle(run: &DryRun<'_>, command: &ApplyChanges) -> Option<String> {
     if !run.before.has(Feature::AtomicChanges) {
         return halfway_grant(run);
     }
-    let bytes: usize = steps.iter().map(|step| step.encoded_len() + 4).sum();
+    let bytes = command.encoded_len();
     (bytes > STEPS_BYTES_MAX).then(|| {
         format!(
             "the changes have {} KiB, but at most {} KiB can be made together: first apply the \
@@ -147,9 +147,10 @@ pub(super) async fn write(
     server: &'static ServerContext,
     call: Call,
     state: &State,
-    steps: Vec<Command>,
+    command: ApplyChanges,
 ) -> Result<(), Status> {
-    let deleted_connectors: Vec<String> = steps
+    let deleted_connectors: Vec<String> = command
+        .steps
         .iter()
         .filter_map(|step| {
             let Some(Kind::DeleteConnector(command)) = &step.kind else { return None };
@@ -160,14 +161,14 @@ pub(super) async fn write(
 
     if state.has(Feature::AtomicChanges) {
         let command = ApplyChanges {
-            steps,
             if_version: state.configuration_version(),
             caller: Some(call.caller.clone()),
             context: call.origin.context().cloned(),
+            ..command
         };
         server.management.send(call, command).await?;
     } else {
-        write_one_by_one(server, &call, state, steps).await?;
+        write_one_by_one(server, &call, state, command.steps).await?;
     }
 
     // The connectors are gone, so this is no failure of the request. The leader's sweep finishes the work.
