@@ -1,5 +1,5 @@
-//! Reports clusters that this group does not know, and clusters that know more than it does. However many
-//! there are, each kind is one problem, and its text has nothing that a cluster has chosen.
+//! Reports clusters that this group does not know, clusters that know more than it does, and addresses whose
+//! roles keep somebody out. However many there are, each kind is one problem, and its text names none.
 
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
 
@@ -16,6 +16,10 @@ pub(crate) fn check(server: &ServerContext) {
     if !state.quarantine().is_active() && state.agents().is_any_ahead() {
         let text = "agents keep locks or policies that Muster lacks: run muster restore status";
         problems.push(HealthProblem::new(ProblemKind::ClustersAhead, text));
+    }
+    if !state.people().addresses_with_denied_heirs(server.now()).is_empty() {
+        let text = "somebody is denied, because their address has its previous owner's roles: run muster doctor";
+        problems.push(HealthProblem::new(ProblemKind::AddressHasRoles, text));
     }
     server.replica.report(Check::Fleet, problems);
 }

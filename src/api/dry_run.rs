@@ -73,7 +73,10 @@ impl RequestAdmission {
 
 impl DryRun<'_> {
     pub(crate) fn execute(&mut self, command: impl ReplicatedCommand) -> Result<(), Status> {
-        let kind = command.into();
+        self.execute_kind(command.into())
+    }
+
+    pub(crate) fn execute_kind(&mut self, kind: Kind) -> Result<(), Status> {
         let Some(commands) = &mut self.of_files else {
             return Ok(self.after.rehearse(&self.caller, kind).map_err(CallError::Rejected)?);
         };

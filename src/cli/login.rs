@@ -56,7 +56,7 @@ pub(crate) struct Login {
     method: LoginMethod,
 }
 
-/// Revoke your token for Muster, and delete it from this machine.
+/// Revoke your token for Muster, delete it from this machine, and sign out the browser that made it.
 ///
 /// The token of root or of a robot is only deleted, because others may use it. The exit code is 7 if the
 /// token was deleted, but could not be revoked.

@@ -20,6 +20,11 @@ impl ReplicatedCommand for ApplyChanges {
     const ACCESS: AccessRule = AccessRule::TokenIfAuthOn;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
+        // The records of the steps say everything about a withdrawal.
+        let is_withdrawal = |step: &Command| matches!(step.kind, Some(Kind::WithdrawRoles(_)));
+        if self.steps.iter().any(is_withdrawal) {
+            return None;
+        }
         Some(format!("configuration:{} change(s)", self.steps.len()))
     }
 

@@ -242,6 +242,12 @@ pub enum Feature {
     InheritedRoles,
     /// Ending all sessions of a user also revokes the user's tokens in the clusters.
     ClusterSignOuts,
+    /// Agents take roles away on request, and the tokens of a former address end.
+    RoleWithdrawals,
+    /// A token has its time of issue and its browser session.
+    TokenOrigins,
+    /// Locking a locked user leaves the lock's reason and author.
+    WholeLocks,
 }
 
 impl Feature {
@@ -336,7 +342,10 @@ impl Feature {
             | Self::ClusterLogins
             | Self::AtomicChanges
             | Self::InheritedRoles
-            | Self::ClusterSignOuts => 13,
+            | Self::ClusterSignOuts
+            | Self::RoleWithdrawals
+            | Self::TokenOrigins
+            | Self::WholeLocks => 13,
         }
     }
 }

@@ -450,6 +450,10 @@ pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
+/// The withdrawals of roles that wait for one agent. Beyond that the oldest is dropped, and the review shows
+/// its roles, so that a dead cluster blocks no offboarding.
+pub const WITHDRAWALS_MAX: usize = 500;
+pub const WITHDRAWAL_BYTES_MAX: usize = 1024;
 /// Entries that are known to come from files: the clusters of the largest fleets, and all other kinds.
 pub const DECLARED_ENTRIES_MAX: usize = 20_000;
 

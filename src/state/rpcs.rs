@@ -15,7 +15,7 @@ use muster_log::{
     RequestRotation, ResetTotp, RestoreToken, RetryDeliveries, RevokeEnrollmentToken, RevokeToken,
     RevokeTokensOf, RotateRootToken, SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver,
     StartMaintenance, SubmitSecrets, UnlockPassword, UnlockUser, UpdateClient, UpdateCluster,
-    UpdateConnector,
+    UpdateConnector, WithdrawRoles,
 };
 use muster_pachyderm::auth_v2::Permission as P;
 
@@ -267,6 +267,7 @@ rpcs! {
     MANAGEMENT_REVOKE_TOKEN_BY_ID = rpc("/muster.v1.Management/RevokeTokenById", OTHERS_SESSIONS, Always("revoke", "a token of {}"), USUAL, General);
     MANAGEMENT_ROTATE_SECRETS = rpc("/muster.v1.Management/RotateSecrets", RequestRotation::ACCESS, Always("request", "new secrets for {}"), USUAL, General);
     MANAGEMENT_SET_POLICY = rpc("/muster.v1.Management/SetPolicy", SetAccessPolicy::ACCESS, Always("save", "the policy {}"), USUAL, General);
+    MANAGEMENT_WITHDRAW_ROLES = rpc("/muster.v1.Management/WithdrawRoles", WithdrawRoles::ACCESS, Always("remove", "{}"), USUAL, General);
     MANAGEMENT_UNLOCK_USER = rpc("/muster.v1.Management/UnlockUser", UnlockUser::ACCESS, Always("unlock", "{}"), USUAL, General);
     MEMBERSHIP_ABANDON = rpc("/muster.v1.Membership/Abandon", OPERATOR_CHANGE, Always("cancel", "a change of the replicas"), USUAL, General);
     MEMBERSHIP_ACCEPT_CLOCK = rpc("/muster.v1.Membership/AcceptClock", OPERATOR_CHANGE, Always("accept", "the clocks of the replicas"), USUAL, General);

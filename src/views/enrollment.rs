@@ -1,11 +1,7 @@
 //! What the holder of an enrollment token pastes, so that a cluster enrolls itself.
 
-use std::collections::BTreeSet;
-
 use muster_proto::v1::EnrollmentToken;
-use muster_system::saturating_cast;
 
-use crate::effects::clusters_text;
 use crate::shell::quote;
 
 pub const ID_PLACEHOLDER: &str = "CLUSTER_ID";
@@ -198,16 +194,19 @@ fn yaml_text(text: &str) -> String {
 
 /// What a lock has done to the user's reusable tokens; none if there were none.
 pub fn ended_tokens_text(tokens: &[EnrollmentToken]) -> Option<String> {
-    let clusters: BTreeSet<&String> = tokens.iter().map(|token| &token.cluster).collect();
-    let clusters: Vec<String> = clusters.into_iter().cloned().collect();
-    if clusters.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "the user's reusable enrollment tokens were revoked for {}; their agents keep working, \
-         but need a new token to recover from a lost volume",
-        clusters_text(saturating_cast(clusters.len()), &clusters, 0)
+    (!tokens.is_empty()).then(|| format!(
+        "the user's enrollment tokens were revoked: {}; whoever holds one needs a new token to enroll, or to \
+         recover from a lost volume",
+        token_names(tokens)
     ))
+}
+
+/// Such as `1f2e for lab, 9a0b for any cluster`.
+pub fn token_names(tokens: &[EnrollmentToken]) -> String {
+    let name = |it: &EnrollmentToken| {
+        format!("{} for {}", it.id, if it.cluster.is_empty() { "any cluster" } else { &it.cluster })
+    };
+    tokens.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 pub fn uses_text(token: &EnrollmentToken) -> String {

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod cluster_csv;
 pub mod condition;
 pub mod configuration;
+pub mod default_roles;
 pub mod denials;
 pub mod directory;
 pub mod effects;

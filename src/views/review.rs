@@ -8,6 +8,7 @@ use crate::fleet::rfc3339;
 /// Stands for Muster itself in the place of a cluster's ID.
 pub const MUSTER: &str = "(muster)";
 
+const FORMER_ADDRESS: &str = "former-address";
 const UNUSED_NAME: &str = "unused-name";
 
 /// What a review looks for.
@@ -18,6 +19,7 @@ pub enum ReviewFinding {
     AllUsers,
     TokenWithoutExpiry,
     SecondAgentToken,
+    FormerAddress,
     UnusedName,
 }
 
@@ -29,6 +31,7 @@ impl ReviewFinding {
             ReviewFinding::AllUsers => "all-users",
             ReviewFinding::TokenWithoutExpiry => "token-without-expiry",
             ReviewFinding::SecondAgentToken => "second-agent-token",
+            ReviewFinding::FormerAddress => FORMER_ADDRESS,
             ReviewFinding::UnusedName => UNUSED_NAME,
         };
         row.findings.push(name.to_owned());
@@ -43,6 +46,7 @@ pub fn finding_text(name: &str) -> &str {
         "all-users" => "applies to all users",
         "token-without-expiry" => "has a token that never expires",
         "second-agent-token" => "has a token besides that of the agent",
+        FORMER_ADDRESS => "bound to a former address",
         UNUSED_NAME => "not in force, as nobody signs in with this name",
         unknown => unknown,
     }
@@ -82,8 +86,10 @@ pub fn source_text(row: &AccessRow) -> String {
         (source, "") => source.to_owned(),
         (source, name) => format!("{source}, also policy {name}"),
     };
-    if row.findings.iter().any(|name| name == UNUSED_NAME) {
-        text.extend([", ", finding_text(UNUSED_NAME)]);
+    for name in
+        row.findings.iter().filter(|it| [UNUSED_NAME, FORMER_ADDRESS].contains(&it.as_str()))
+    {
+        text.extend([", ", finding_text(name)]);
     }
     if row.from_next_login {
         text.push_str(", from the next login");
@@ -92,6 +98,15 @@ pub fn source_text(row: &AccessRow) -> String {
         text.extend([", until ", &rfc3339(row.ends_at)]);
     }
     text
+}
+
+/// Such as `repoOwner on repo default/images in lab`.
+pub fn role_text(AccessRow { role, resource, cluster, .. }: &AccessRow) -> String {
+    if cluster == MUSTER {
+        format!("{role} at Muster")
+    } else {
+        format!("{role} on {resource} in {cluster}")
+    }
 }
 
 /// When a robot's last token expires; empty if it has none.

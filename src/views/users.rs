@@ -154,3 +154,11 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
     }
     fields
 }
+
+/// What to know about the unlock of a user whom these connectors' directories list as gone.
+pub fn absence_text(connectors: &[String]) -> Option<String> {
+    (!connectors.is_empty()).then(|| format!(
+        "the directory of {} still lists the user as gone, but after an unlock the user can sign in if the provider allows it",
+        connectors.join(", ")
+    ))
+}

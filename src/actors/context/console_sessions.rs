@@ -128,12 +128,16 @@ impl ConsoleSessions {
         };
         self.0.replica.retry(call.deadline, send).await?;
 
-        let browser = &session.record.browser_session_id;
+        // A link or an entered token may come from a login in this browser.
+        let state = self.0.reader.local();
+        let token = state.auth().tokens().get(&token_digest(&session.token));
+        let of_token = token.and_then(|it| it.browser_session.as_deref());
+        let browser = of_token.unwrap_or(&session.record.browser_session_id);
         if browser.is_empty() {
             return Ok(());
         }
         let send = |deadline| {
-            let command = EndSessions { ids: vec![browser.clone()], user: String::new() };
+            let command = EndSessions { ids: vec![browser.to_owned()], user: String::new() };
             self.0.identity.send(Call { deadline, ..call.clone() }, command)
         };
         self.0.replica.retry(call.deadline, send).await.map(drop)

@@ -1,5 +1,5 @@
-//! One round of questions to an LDAP directory. It asks about all users first. Groups cost more, so
-//! a large directory has them read over several rounds.
+//! One round of questions to an LDAP directory. It asks about all users first, and then has their known groups
+//! confirmed. Reading the groups of the remaining users costs more, so that can take several rounds.
 //!
 //! The module `scan` explains *finding* and *news*. A round only records findings; the actor
 //! removes access later.
@@ -166,7 +166,7 @@ impl Round {
         let asked_at = self.server.now();
         let state = self.server.reader.local();
         let scan = scan(&self.followed, &state, asked_at);
-        let accounts = scan.accounts_with_groups();
+        let accounts = scan.with_doubtful_groups(scan.accounts_with_groups()).await?;
         // The accounts are ordered by ID.
         let done = accounts.partition_point(|account| account.id <= self.progress.last_done_id);
         if done == 0 {

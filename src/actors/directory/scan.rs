@@ -116,6 +116,29 @@ impl<'a> DirectoryScan<'a> {
         accounts
     }
 
+    /// Leaves out the accounts whose groups the directory confirms together, which is all that most rounds need.
+    pub(super) async fn with_doubtful_groups(
+        &self,
+        accounts: Vec<&'a Account>,
+    ) -> Result<Vec<&'a Account>, ConnectorError> {
+        let known: Vec<_> = accounts.iter().copied().map(KnownAccount::of).collect();
+        let answers = self.look_up(&known, LookupScope::KnownGroups).await?;
+        let statuses = answers.into_iter().flat_map(|it| it.accounts).map(|(status, _)| status);
+
+        let is_confirmed = |account: &Account, status: &AccountStatus| {
+            let AccountStatus::Present { groups: Some(groups), .. } = status else { return false };
+            let stored = self.stored_finding(account);
+            account.groups.iter().all(|group| groups.contains(group))
+                && !ends_access(&stored)
+                && account.gained_at_server.is_empty()
+        };
+        let all = accounts.into_iter().zip(statuses);
+        Ok(all
+            .filter(|(account, status)| !is_confirmed(account, status))
+            .map(|(account, _)| account)
+            .collect())
+    }
+
     pub(super) async fn ask(
         &self,
         accounts: &[&Account],
@@ -129,7 +152,7 @@ impl<'a> DirectoryScan<'a> {
         for AccountStatuses { server, accounts: statuses } in self.look_up(&known, scope).await? {
             let lag_guard = LagGuard::new(directory_status.clone(), &server, self.now);
             for ((status, entry), account) in statuses.into_iter().zip(accounts.by_ref()) {
-                Self::add_entry(&mut answers, account, &status, &entry, &lag_guard);
+                self.add_entry(&mut answers, account, &status, &entry, &lag_guard);
                 match self.finding(account, status) {
                     Ok(Some(finding))
                         if self.may_be_stale(account, &finding, &entry, &lag_guard) =>
@@ -155,7 +178,7 @@ impl<'a> DirectoryScan<'a> {
         scope: LookupScope,
     ) -> Result<Vec<AccountStatuses>, ConnectorError> {
         let per_connection = match scope {
-            LookupScope::Users => USERS_PER_CONNECTION,
+            LookupScope::Users | LookupScope::KnownGroups => USERS_PER_CONNECTION,
             LookupScope::Groups => GROUP_LISTS_PER_CONNECTION,
         };
 
@@ -180,6 +203,7 @@ impl<'a> DirectoryScan<'a> {
 
     /// Notes what the entry of a present user says about the account itself.
     fn add_entry(
+        &self,
         answers: &mut Answers,
         account: &Account,
         status: &AccountStatus,
@@ -196,7 +220,17 @@ impl<'a> DirectoryScan<'a> {
         let has_moved =
             current_address(account).is_some_and(|it| !UserName::are_same(&it.email, email));
         let is_changed = has_moved || entry_id != account.entry_id;
+        // The account keeps its previous address, so that its next login is denied.
+        let would_inherit = || {
+            self.state.people().would_inherit(
+                AccountRef::of_row(account),
+                email,
+                &account.other_names,
+                self.now,
+            )
+        };
         if is_changed
+            && !(has_moved && would_inherit())
             && !lag_guard.awaits_replication(account)
             && !lag_guard.may_lack(account.gained())
         {

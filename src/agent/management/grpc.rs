@@ -157,9 +157,24 @@ impl Connection {
     }
 
     /// `project` is empty before version 2.5.
-    pub(super) async fn repo_binding(&self, project: &str, repo: &str) -> Result<Binding, Status> {
-        let name = if project.is_empty() { repo.to_owned() } else { format!("{project}/{repo}") };
-        self.binding_on(Resource { r#type: ResourceType::Repo.into(), name }).await
+    pub(super) async fn binding_at(
+        &self,
+        (project, repo): &(String, String),
+    ) -> Result<Binding, Status> {
+        self.binding_on(resource_at(project, repo)).await
+    }
+
+    pub(super) async fn set_roles_at(
+        &self,
+        (project, repo): &(String, String),
+        principal: &str,
+        roles: Vec<String>,
+    ) -> Result<(), Status> {
+        let resource = Some(resource_at(project, repo));
+        let principal = principal.to_owned();
+        let request = self.request(auth::ModifyRoleBindingRequest { resource, principal, roles });
+        let mut client = self.auth_client().await?;
+        self.call(client.modify_role_binding(request)).await.map(drop)
     }
 
     pub(super) async fn robot_tokens(&self) -> Result<Vec<auth::TokenInfo>, Status> {
@@ -209,6 +224,14 @@ impl Server for Connection {
 }
 
 /// An empty `project` stands for the whole cluster.
+fn resource_at(project: &str, repo: &str) -> Resource {
+    if repo.is_empty() {
+        return resource(project);
+    }
+    let name = if project.is_empty() { repo.to_owned() } else { format!("{project}/{repo}") };
+    Resource { r#type: ResourceType::Repo.into(), name }
+}
+
 fn resource(project: &str) -> Resource {
     let kind = if project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
     Resource { r#type: kind.into(), name: project.to_owned() }
@@ -281,11 +304,7 @@ impl Cluster for Connection {
         principal: &str,
         roles: Vec<String>,
     ) -> Result<(), Status> {
-        let resource = Some(resource(project));
-        let principal = principal.to_owned();
-        let request = self.request(auth::ModifyRoleBindingRequest { resource, principal, roles });
-        let mut client = self.auth_client().await?;
-        self.call(client.modify_role_binding(request)).await.map(drop)
+        self.set_roles_at(&(project.to_owned(), String::new()), principal, roles).await
     }
 
     async fn login_config(&self) -> Result<OidcConfig, Status> {

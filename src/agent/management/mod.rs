@@ -37,8 +37,8 @@ use muster_base::runtime::supervisor;
 use muster_base::secrets::entropy;
 use muster_system::Timestamp;
 use muster_types::v1::{
-    AccessReading, AccessRequest, AnnouncedCa, ClusterObservation, IssuerChange, SyncReport,
-    SyncRequest, SyncResponse,
+    AccessReading, AccessRequest, AnnouncedCa, ClusterObservation, IssuerChange, RoleWithdrawal,
+    SyncReport, SyncRequest, SyncResponse,
 };
 pub use policies::Binding;
 pub use record::ManagementRecord;
@@ -127,6 +127,7 @@ struct Shared {
     /// None until a server has asked for a report on access.
     access_request: Option<AccessRequest>,
     access_reading: AccessReading,
+    withdrawals: Vec<RoleWithdrawal>,
     /// A response of Muster has been stored since the start.
     has_synced: bool,
 }
@@ -170,6 +171,8 @@ pub struct Manager {
     shared: watch::Sender<Shared>,
     /// Serializes changes of the record.
     change_lock: Mutex<()>,
+    /// Serializes changes of roles, because pachd can only replace all roles of a principal.
+    binding_lock: Mutex<()>,
     sweep: Mutex<locks::Sweep>,
 }
 
@@ -201,6 +204,7 @@ impl Manager {
             clock,
             shared: watch::Sender::new(shared),
             change_lock: Mutex::new(()),
+            binding_lock: Mutex::new(()),
             sweep: Mutex::default(),
         }
     }
@@ -296,7 +300,6 @@ impl Manager {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
             shared.announced_ca.clone_from(&response.announced_ca);
-            shared.access_request = response.access;
             shared.wants_heartbeat = response.wants_heartbeat;
             if !response.wants_heartbeat {
                 shared.has_sent_heartbeat = false;
@@ -306,10 +309,16 @@ impl Manager {
         let now = self.now_for_policies().await?;
         let lock_changes: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
+        let (access_request, withdrawals) = (response.access, response.withdrawals.clone());
         let stored = self.change(|record| record.receive(response, now)).await;
         self.note_result(Task::Store, &stored);
         stored?;
-        self.shared.send_modify(|shared| shared.has_synced = true);
+        // A withdrawal spares the roles of policies, so it must not start before the new ones are stored.
+        self.shared.send_modify(|shared| {
+            shared.has_synced = true;
+            shared.access_request = access_request;
+            shared.withdrawals = withdrawals;
+        });
 
         for (user, unlocked) in lock_changes {
             info!(user, unlocked, "lock received");

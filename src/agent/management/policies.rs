@@ -325,6 +325,10 @@ impl Policies {
         self.0.get(grant).is_some_and(Tracked::counts_as_bound)
     }
 
+    pub(super) fn grants_now(&self, grant: &Grant) -> bool {
+        self.0.get(grant).is_some_and(|tracked| tracked.policy.is_some())
+    }
+
     pub(super) fn claim<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
         for grant in grants {
             self.0.entry(grant.clone()).or_default().origin = Some(Origin::Claimed);

@@ -111,6 +111,9 @@ pub struct ManagementRecord {
     /// The server's group is new to the agent, and has not sent all of its locks yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_locks: bool,
+    /// The revision of the last withdrawal of roles that is done.
+    #[serde(default)]
+    pub(super) withdrawn: u64,
 }
 
 impl ManagementRecord {
@@ -127,9 +130,15 @@ impl ManagementRecord {
 
         let Revisions { policies, policies_time, .. } = self.received;
         let received = Revisions { policies, policies_time, ..Revisions::default() };
-        let ManagementRecord { policies, locks, installation, .. } = self;
-        let kept =
-            ManagementRecord { received, policies, locks, installation, ..Default::default() };
+        let ManagementRecord { policies, locks, installation, withdrawn, .. } = self;
+        let kept = ManagementRecord {
+            received,
+            policies,
+            locks,
+            installation,
+            withdrawn,
+            ..Default::default()
+        };
         ManagementRecord { enrollment, ..kept }
     }
 

@@ -162,6 +162,7 @@ impl Manager {
     /// Binds or removes one role. pachd can only replace all roles of a principal, so they are read
     /// again just before. If pachd refuses the change, that is drift and not an error.
     async fn reconcile(&self, grant: &Grant, tracked: &mut Tracked) -> Result<(), Status> {
+        let _turn = self.binding_lock.lock().await;
         let Grant { project, principal, role } = grant;
         let binding = self.cluster.binding(project).await?;
         let previous_origin = tracked.origin;

@@ -215,6 +215,22 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     state.directory_view().locks_by_address_only().into_iter().map(finding).collect()
 }
 
+pub(super) fn reused_addresses(Facts { state, now, .. }: &Facts) -> Vec<DoctorFinding> {
+    let finding = |address: &str| {
+        let release = format!("muster user release {}", quote(address));
+        warning(
+            &format!(
+                "Somebody cannot sign in as {address}, because the address has the roles of its previous owner."
+            ),
+            &format!(
+                "For a newcomer, take the roles away. For somebody who has returned, keep them with {release} --force."
+            ),
+            &release,
+        )
+    };
+    state.people().addresses_with_denied_heirs(*now).into_iter().map(finding).collect()
+}
+
 pub(super) fn restrictions(facts: &Facts) -> Vec<DoctorFinding> {
     let Facts { server, state, .. } = facts;
     let records = state.identity().connectors().iter();

@@ -139,6 +139,13 @@ const CHECKS: &[Check] = &[
         find: access::address_locks,
     },
     Check {
+        name: "reused_addresses",
+        subject: "Reused addresses",
+        passed_text: "Nobody waits for one",
+        goal: "Nobody is denied because of the roles of an address's previous owner",
+        find: access::reused_addresses,
+    },
+    Check {
         name: "voters",
         subject: "Number of replicas",
         passed_text: "At least three replicas vote",

@@ -3,6 +3,7 @@
 mod own;
 pub(crate) mod review;
 mod tokens;
+pub(crate) mod withdrawal;
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! `muster access list`, and the part of that report which other commands show of one person.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -7,7 +8,6 @@ use muster_proto::v1::{
     AccessGapKind, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
 };
-use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_text::escape::escape_line;
 use muster_views::review::{
     csv_line, csv_start, gap_name, incomplete_text, is_complete, source_text, token_expiry,
@@ -27,8 +27,6 @@ use crate::output::{self, Exit, Failure};
 
 /// The gaps that a table or an error names. JSON and CSV have all.
 const GAPS_SHOWN_MAX: usize = 20;
-/// The roles that a lock or a release names.
-const ROLES_SHOWN_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ReviewFormat {
@@ -58,6 +56,16 @@ pub(crate) async fn refresh(
     response
         .map_err(|status| fleet_failure(server, "cannot request new access reports at", &status))?;
 
+    self::wait(server, request, wait, invocation).await
+}
+
+/// Waits until no agent's report is pending.
+pub(super) async fn wait(
+    server: &Server,
+    request: &ListAccessRequest,
+    wait: Duration,
+    invocation: &Invocation,
+) -> Result<ListAccessResponse, Failure> {
     let fetch =
         async |server: &Server| server.call(server.management().list_access(request.clone())).await;
     let is_done = |page: &ListAccessResponse| {
@@ -104,7 +112,7 @@ pub(super) async fn print(
     };
 
     let mut table_rows = Vec::new();
-    let mut principals = std::collections::BTreeSet::new();
+    let mut principals = BTreeSet::new();
     let mut separator = "\n    ";
     loop {
         for row in &page.rows {
@@ -160,6 +168,16 @@ fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
         return "no cluster matches\n".to_owned();
     }
     let mut text = table(rows, first.time.as_ref()).text_or("no role matches");
+    let remedies: BTreeSet<&str> =
+        rows.iter().map(|row| row.remedy.as_str()).filter(|it| !it.is_empty()).collect();
+    if !remedies.is_empty() {
+        text.push_str(
+            "\nTo take away the roles of locked users, and to move those of former addresses:\n",
+        );
+        text.push_str(&output::lines(
+            remedies.into_iter().map(|it| format!("  {}", escape_line(it))),
+        ));
+    }
     if let Some(age) = age_text(first) {
         text.extend(["\n", &age, "\n"]);
     }
@@ -211,6 +229,7 @@ struct RowJson<'a> {
     tokens_without_expiry: u32,
     tokens_expire_at: Option<String>,
     findings: &'a [String],
+    remedy: &'a str,
 }
 
 fn row_json(row: &AccessRow) -> RowJson<'_> {
@@ -229,6 +248,7 @@ fn row_json(row: &AccessRow) -> RowJson<'_> {
         tokens_without_expiry: row.tokens_without_expiry,
         tokens_expire_at: time_json(row.tokens_expire_at.as_ref()),
         findings: &row.findings,
+        remedy: &row.remedy,
     }
 }
 
@@ -278,11 +298,6 @@ struct ReportedJson<'a> {
 }
 
 impl ReportedRoles {
-    pub(crate) async fn of(server: &Server, principals: Vec<String>) -> ReportedRoles {
-        let request = ListAccessRequest { principals, ..ListAccessRequest::default() };
-        ReportedRoles::matching(server, request).await
-    }
-
     pub(crate) async fn matching(server: &Server, mut request: ListAccessRequest) -> ReportedRoles {
         let all_pages = async {
             let mut all = server.call(server.management().list_access(request.clone())).await?;
@@ -329,44 +344,6 @@ impl ReportedRoles {
             text.extend([&incomplete, ": muster access list shows the affected clusters\n"]);
         }
         text
-    }
-
-    /// Tells on standard error which roles stay, such as those that `the address has now`.
-    pub(crate) fn warn(&self, whose: &str) {
-        let all = match &self.0 {
-            Ok(all) => all,
-            Err(status) => {
-                let why = why(status);
-                return output::write_stderr_line(&format!(
-                    "cannot list the roles that {whose}: {why}"
-                ));
-            }
-        };
-
-        let is_own = |row: &&AccessRow| !row.role.is_empty() && row.principal != ALL_CLUSTER_USERS;
-        let own: Vec<&AccessRow> = all.rows.iter().filter(is_own).collect();
-        if own.is_empty() && all.oldest_read_at.is_none() {
-            return;
-        }
-        output::write_stderr_line(&format!("{} role(s) that {whose}:", own.len()));
-        for row in own.iter().take(ROLES_SHOWN_MAX) {
-            let AccessRow { role, resource, cluster, .. } = row;
-            output::write_stderr_line(&format!(
-                "  {role} on {resource} in {cluster}, bound to {} by {}",
-                holder(row),
-                source_text(row)
-            ));
-        }
-
-        if all.clusters == 0 && own.len() <= ROLES_SHOWN_MAX {
-            return;
-        }
-        let is_complete = own.len() <= ROLES_SHOWN_MAX && all.incomplete == 0;
-        let age = ago(all.oldest_read_at.as_ref(), all.time.as_ref());
-        let extent = if is_complete { "" } else { " is not complete, and" };
-        output::write_stderr_line(&format!(
-            "  this list{extent} was read up to {age}: see muster access describe --refresh USER"
-        ));
     }
 }
 

@@ -9,13 +9,14 @@ use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::Invocation;
 use crate::client::remote::{Remote, request_failure};
 use crate::format::go_format::time_json;
+use crate::format::relative_time::whole_seconds;
 use crate::format::table::Table;
 use crate::output::Failure;
 
 /// List and revoke the tokens of users and robots at Muster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
-    /// List the valid tokens with their owners, creators and expiry. The tokens themselves are not shown.
+    /// List the valid tokens with their owners, creators, times of issue and expiry. The tokens themselves are not shown.
     List(List),
     /// Revoke one token. The other tokens of its owner stay valid.
     Revoke(Revoke),
@@ -60,6 +61,7 @@ struct TokenJson<'a> {
     id: &'a str,
     owner: &'a str,
     created_by: &'a str,
+    issued_at: Option<String>,
     expires_at: Option<String>,
 }
 
@@ -82,13 +84,14 @@ impl List {
             }
             request.page_token = page.next_page_token;
         }
-        tokens.sort_by_cached_key(|it| (it.owner.clone(), it.expires_at.map(|time| time.seconds)));
+        tokens.sort_by_cached_key(|it| (it.owner.clone(), it.issue_number));
 
         let ids = tokens.iter().map(|it| it.id.clone()).filter(|id| !id.is_empty()).collect();
         let text = Table::of(&tokens)
             .column("ID", |it| &it.id)
             .column("OWNER", |it| &it.owner)
             .column("CREATED BY", |it| &it.created_by)
+            .column("ISSUED", |it| whole_seconds(it.issued_at.as_ref()))
             .column("EXPIRES", |it| {
                 time_json(it.expires_at.as_ref()).unwrap_or_else(|| "never".to_owned())
             })
@@ -97,6 +100,7 @@ impl List {
             id: &it.id,
             owner: &it.owner,
             created_by: &it.created_by,
+            issued_at: time_json(it.issued_at.as_ref()),
             expires_at: time_json(it.expires_at.as_ref()),
         });
         self.remote.print(Listing::of_table(ids, text, TokensJson { tokens: listed.collect() }))

@@ -4,7 +4,6 @@ pub(crate) mod ca;
 pub(crate) mod change;
 pub(crate) mod close;
 pub(crate) mod condition;
-mod default_roles;
 pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod effects;

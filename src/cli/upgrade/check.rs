@@ -6,9 +6,12 @@ use std::path::Path;
 use clap::Args;
 use muster_backup::disaster_recovery;
 use muster_base::release::Release;
+use muster_base::secrets::data_key::DataKey;
 use muster_cluster::offline;
 use muster_cluster::state_machine::StateMachine as _;
 use muster_config::{Flags, PachydermEnvironment, Settings};
+use muster_identity::secrets::decrypt_connector_config;
+use muster_pachyderm::identity_v2::{IdpConnector, ListIdpConnectorsRequest};
 use muster_proto::v1::GroupStatus;
 use muster_replica::Machine;
 use muster_state::State;
@@ -16,7 +19,7 @@ use muster_state::audit::Retention;
 use muster_text::escape::escape;
 
 use super::losses::{self, Loss, NewSettings};
-use super::skipping;
+use super::{addresses, skipping};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Connection, request_failure};
@@ -26,7 +29,7 @@ use crate::replica::fetch_group;
 const ACCEPT: &str = "to go on anyway, add --accept-lockouts (in Helm, upgrade.acceptLockouts: true \
     for this upgrade); the root token keeps working";
 
-/// Name the roles, connectors and audit records that a rollout would delete. Run it with the new program,
+/// Name the roles, connectors and audit records that a rollout would delete, and the users whom it may deny. Run it with the new program,
 /// and with the variables of the new replicas, such as `AUTH_CLUSTER_RBAC`, in its environment.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
@@ -69,14 +72,24 @@ impl Acceptance {
         Box::pin(check_group(server, group, settings)).await.map_err(|failure| failure.hint(ACCEPT))
     }
 
-    /// Checks the data directory of a replica that may be running.
-    pub(crate) fn check_folder(self, data: &Path, settings: &NewSettings) -> Result<(), Failure> {
+    /// Checks the data directory of a replica that may be running. `key` is given for an upgrade.
+    pub(crate) fn check_folder(
+        self,
+        data: &Path,
+        key: Option<&DataKey>,
+        settings: &NewSettings,
+    ) -> Result<(), Failure> {
         if self.accept_lockouts {
             return Ok(());
         }
-        let checked =
-            read_folder(data).and_then(|state| require_none(&losses::find(&state, settings, &[])));
-        checked.map_err(|failure| failure.hint(ACCEPT))
+        let state = read_folder(data).map_err(|failure| failure.hint(ACCEPT))?;
+        let connectors = state.identity().connectors().iter().filter_map(|record| {
+            let json_config = decrypt_connector_config(record, key?).ok()?;
+            Some(IdpConnector { id: record.id.clone(), json_config, ..IdpConnector::default() })
+        });
+        let mut found = losses::find(&state, settings, &[]);
+        found.extend(addresses::undecided(&state, connectors.collect(), settings));
+        require_none(&found).map_err(|failure| failure.hint(ACCEPT))
     }
 }
 
@@ -130,7 +143,10 @@ async fn check_group(
     group: &GroupStatus,
     settings: &NewSettings,
 ) -> Result<(), Failure> {
-    if settings.environment.declared().is_empty()
+    let mut versions = group.replicas.iter().filter_map(|it| Some(&it.status.as_ref()?.version));
+    let is_upgrade = versions.all(|version| Release::parse(version) < Some(Release::current()));
+    if !is_upgrade
+        && settings.environment.declared().is_empty()
         && !settings.has_unknown_connectors
         && settings.audit.is_none()
     {
@@ -146,7 +162,17 @@ async fn check_group(
     let snapshot = disaster_recovery::verify_bytes("the snapshot", &content)
         .map_err(|error| Failure::new("cannot read the group's data").cause(error.to_string()))?;
 
-    require_none(&losses::find(&snapshot.state, settings, &group.owning_variables))
+    let state = &snapshot.state;
+    let mut found = losses::find(state, settings, &group.owning_variables);
+    // A server without a data key has no connectors, and refuses to list them.
+    if is_upgrade && state.identity().connectors().iter().next().is_some() {
+        let listed =
+            server.call(server.identity().list_idp_connectors(ListIdpConnectorsRequest {})).await;
+        let listed =
+            listed.map_err(|it| request_failure(server, "cannot read the connectors of", &it))?;
+        found.extend(addresses::undecided(state, listed.connectors, settings));
+    }
+    require_none(&found)
 }
 
 fn require_none(losses: &[Loss]) -> Result<(), Failure> {
@@ -159,8 +185,8 @@ fn require_none(losses: &[Loss]) -> Result<(), Failure> {
             output::write_stderr_line(&escape(&line));
         }
     }
-    Err(Failure::new("the new settings would delete a part of the group's data")
-        .hint("correct them before the rollout")
+    Err(Failure::new("the rollout would delete a part of the group's data, or deny users")
+        .hint("correct that before the rollout")
         .exit(Exit::InvalidConfig))
 }
 

@@ -67,10 +67,6 @@ impl Checklist {
 
         let table = Table::of(&found.items)
             .column("REMAINS", |it| &it.description)
-            .column(
-                "RUN AT",
-                |it| if it.cluster.is_empty() { "Muster" } else { it.cluster.as_str() },
-            )
             .column("COMMAND", |it| &it.command)
             .text_or("Muster knows of no remaining role or robot token.");
         let mut text = format!("\n{table}{NOT_LISTED}\n");

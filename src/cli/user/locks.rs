@@ -9,10 +9,10 @@ use muster_proto::v1::{
     LockUserRequest, UnlockUserRequest, UserLock,
 };
 use muster_text::go_duration;
-use muster_views::enrollment::ended_tokens_text;
+use muster_views::enrollment::{ended_tokens_text, token_names};
 use muster_views::management::lock_state;
 use muster_views::urgency;
-use muster_views::users::account_name;
+use muster_views::users::{absence_text, account_name};
 use serde::Serialize;
 use tokio::time::Instant;
 use tonic::Code;
@@ -149,6 +149,7 @@ impl UserArgs {
                     ("accounts", or_dash(&accounts.join(", "))),
                     ("browser sessions", person.sessions.to_string()),
                     ("tokens at Muster", person.tokens.to_string()),
+                    ("enrollment tokens", or_dash(&token_names(&person.enrollment_tokens))),
                 ]);
                 format!("would lock {user}, and revoke the user's tokens in all managed clusters\n{details}")
             },
@@ -167,6 +168,9 @@ impl UserArgs {
             "{user} is locked; revoked at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
         ));
+        if done.was_locked {
+            output::write_stderr_line("the user was locked already; the audit log has your reason");
+        }
         if let Some(ended) = ended_tokens_text(&done.ended_enrollment_tokens) {
             output::write_stderr_line(&format!("warning: {ended}"));
         }
@@ -257,6 +261,11 @@ impl UserArgs {
             None => None,
         };
         let checklist = checklist.as_ref();
+        if checklist.is_none()
+            && let Some(warning) = absence_text(&found.absent_from)
+        {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
         self.remote.output.print(
             || description(found) + checklist.map_or_default(Checklist::text).as_str(),
             || description_json(found, checklist),

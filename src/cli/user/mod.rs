@@ -4,23 +4,20 @@ mod checklist;
 pub(crate) mod description;
 mod format;
 pub(crate) mod locks;
+mod release;
 mod reset_totp;
 pub(crate) mod sessions;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
     DescribeUserRequest, ListAccessRequest, ListUsersRequest, ListUsersResponse,
-    ReleaseFromLockRequest,
 };
-use muster_state::auth::user_name::UserName;
-use muster_views::shell::quote;
 use serde::Serialize;
 use tonic::{Code, Status};
 
 use self::description::Description;
-use self::locks::{LockCommand, LockJson, lock_json};
+use self::locks::LockCommand;
 use self::sessions::Session;
-use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::arguments::literal;
 use crate::arguments::user::UserArgument;
@@ -28,7 +25,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::fleet_failure;
 use crate::format::table::or_dash;
-use crate::output::{self, Failure};
+use crate::output::Failure;
 use crate::user::format::AccountJson;
 
 /// Show what users can access, and lock those who leave.
@@ -38,9 +35,11 @@ pub(crate) enum User {
     List(List),
     /// Print a person's accounts, addresses, groups, sessions, lock and roles.
     Describe(Describe),
-    /// Allow a new user to reuse a locked email address or account. The previous owner stays
-    /// locked.
-    Release(Release),
+    /// Finish an offboarding: take all roles from an address, and free it for its next owner.
+    ///
+    /// The roles end at Muster, in policies and in every managed cluster. The previous owner stays locked. The
+    /// exit code is 7 if the change is stored, but a cluster has not carried it out yet, or has no agent.
+    Release(release::Release),
     /// Let a user who has lost their device enroll again for one-time codes, and end their sessions.
     ResetTotp(reset_totp::ResetTotp),
     #[command(flatten)]
@@ -69,25 +68,11 @@ pub(crate) struct Describe {
     remote: Remote,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct Release {
-    /// The email address that the new user needs.
-    user: String,
-    /// Release this account instead of the address, if the directory has reused its ID.
-    #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    account: Option<String>,
-    /// Release an address that still has roles. The new user gets them.
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    remote: Remote,
-}
-
 pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         User::List(command) => command.run(invocation).await,
         User::Describe(command) => command.run(invocation).await,
-        User::Release(command) => command.run(invocation).await,
+        User::Release(command) => Box::pin(command.run(invocation)).await,
         User::ResetTotp(command) => command.run(invocation).await,
         User::Locks(command) => Box::pin(command.run(invocation)).await,
         User::Session(command) => command.run(invocation).await,
@@ -161,51 +146,6 @@ impl Describe {
 
         failure.hint("muster user list").hint(
             "if the first login fails, an idpAdmin runs muster connector check ID, for LDAP with --user NAME",
-        )
-    }
-}
-
-#[derive(Serialize)]
-struct ReleasedJson<'a> {
-    released: &'a str,
-    lock: LockJson<'a>,
-}
-
-impl Release {
-    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
-        let released = self.account.as_ref().unwrap_or(&self.user).clone();
-        let request = ReleaseFromLockRequest {
-            user: self.user.clone(),
-            account: self.account.unwrap_or_default(),
-            force: self.force,
-        };
-        let done = server.call(server.management().release_from_lock(request)).await;
-        let lock = done
-            .map_err(|status| fleet_failure(&server, "cannot release it at", &status))?
-            .lock
-            .unwrap_or_default();
-
-        if lock.accounts.len() > 1 {
-            output::write_stderr_line(&format!(
-                "the accounts {} stay locked; if one belongs to the new owner of the address, \
-                 also run: muster user release {} --account ACCOUNT",
-                lock.accounts.join(", "),
-                quote(&lock.user)
-            ));
-        }
-        output::write_stderr_line(
-            "roles that are bound to an e-mail address also apply to its new owner: check them \
-             with muster access describe",
-        );
-        output::write_stderr_line(&format!(
-            "if the new owner is asked for a one-time code of the earlier one, run: muster user reset-totp {}",
-            quote(UserName::without_prefix(&self.user))
-        ));
-        ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
-        self.remote.output.print(
-            || format!("{released} is released; its earlier owner stays locked as {}\n", lock.user),
-            || ReleasedJson { released: &released, lock: lock_json(&lock) },
         )
     }
 }

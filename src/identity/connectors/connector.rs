@@ -369,9 +369,13 @@ impl Connector {
     /// What a login of each account would find now. Unlike a refresh, it ignores the password.
     pub async fn look_up(
         &self,
-        accounts: Vec<KnownAccount>,
+        mut accounts: Vec<KnownAccount>,
         scope: LookupScope,
     ) -> Result<AccountStatuses, ConnectorError> {
+        let affixes = self.0.restrictions.all_affixes();
+        for group in accounts.iter_mut().flat_map(|account| &mut account.groups) {
+            *group = affixes.remove(group).to_owned();
+        }
         let directory = self.source().as_directory().ok_or_else(|| unsupported("LDAP"))?;
         self.directory().wait_for_turn().await;
         let mut statuses = directory.look_up(accounts, scope).await?;

@@ -132,12 +132,13 @@ fn scim_tokens(config: &mut ConfigObject<'_>) -> Result<Vec<Digest>, ConnectorCo
 }
 
 /// A user as the last login has identified them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct KnownAccount {
     pub user_id: String,
     pub email: String,
     /// Login names and aliases. Accounts from earlier releases have none.
     pub other_names: Vec<String>,
+    pub groups: Vec<String>,
 }
 
 impl KnownAccount {
@@ -145,6 +146,7 @@ impl KnownAccount {
         let own_id = AccountRef::of_row(account).user_id;
         KnownAccount {
             other_names: account.other_names.clone(),
+            groups: account.groups.clone(),
             user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }
                 .to_owned(),
             email: current_address(account).map_or_default(|address| address.email.clone()),
@@ -156,7 +158,9 @@ impl KnownAccount {
 pub enum LookupScope {
     /// Whether users exist and are enabled. One search answers that for many of them.
     Users,
-    /// Also their groups, which takes at least one search for each user.
+    /// Also those of their known groups that a few searches can confirm. A missing group proves nothing.
+    KnownGroups,
+    /// Also all their groups, which takes at least one search for each user.
     Groups,
 }
 

@@ -421,7 +421,13 @@ impl Provider {
         let request = &login.request;
         view.check_redirect_uri(request)?;
         // This comes first, because a directory's lock would yield the address.
-        view.check_denial(request, "", self.check_inheritance(view, &grant, &browser.origin))?;
+        let inheritance = self.check_inheritance(
+            view,
+            &grant.connector_id,
+            grant.person.as_ref(),
+            &browser.origin,
+        );
+        view.check_denial(request, "", inheritance.await)?;
         self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &browser.origin).await;
 
         // A device already has its code, so the redirect contains none.

@@ -8,6 +8,7 @@ use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
+use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{BrowserContext, Provider, ProviderView};
@@ -35,20 +36,28 @@ impl Provider {
     }
 
     /// Denies the next owner of an address until an administrator has decided about its roles.
-    pub(super) fn check_inheritance(
+    pub(super) async fn check_inheritance(
         &self,
         view: &ProviderView,
-        grant: &Grant,
+        connector: &str,
+        person: Option<&Person>,
         origin: &CallOrigin,
     ) -> Result<(), ConnectorError> {
-        let Some(person) = grant.person.as_ref().filter(|it| it.email_verified) else {
-            return Ok(());
-        };
-        if !view.state.people().would_inherit_roles(&grant.connector_id, person, view.now) {
+        let Some(person) = person.filter(|it| it.email_verified) else { return Ok(()) };
+        if !view.state.people().would_inherit_roles(connector, person, view.now) {
             return Ok(());
         }
-        let resource = format!("login at {}: user:{}", grant.connector_id, person.email);
+        let resource = format!("login at {connector}: user:{}", person.email);
         self.0.server.auditor.report_login(LoginProblem::InheritedRoles, origin, resource);
+        // Delete the condition in 0.14.0.
+        if view.state.has(Feature::InheritedRoles) {
+            let email = person.email.clone();
+            self.send_refusal(
+                RecordRefusal { email, is_heir: true, ..RecordRefusal::default() },
+                origin,
+            )
+            .await;
+        }
         Err(ConnectorError::Denied(INHERITED_ROLES))
     }
 
@@ -70,11 +79,18 @@ impl Provider {
         reason: &str,
         origin: &CallOrigin,
     ) {
-        let reason = reason.to_owned();
-        let command =
-            RecordRefusal { account: Some(account.to_id()), email: email.to_owned(), reason };
+        // Only a login that has passed `check_inheritance` may free an address.
+        let would_free_roles =
+            self.0.server.reader.local().people().would_free_roles(account, email);
+        if !would_free_roles {
+            self.send_refusal(refusal(account, email, reason), origin).await;
+        }
+    }
+
+    async fn send_refusal(&self, command: RecordRefusal, origin: &CallOrigin) {
+        let email = command.email.clone();
         if let Err(error) = self.execute(command, origin, Instant::now() + ATTEMPT_TIMEOUT).await {
-            tracing::warn!(%error, email, "cannot revoke the browser sessions of a rejected user");
+            tracing::warn!(%error, email, "cannot record the refusal of a user");
         }
     }
 
@@ -96,7 +112,7 @@ impl Provider {
             && person.email_verified
             && is_news
         {
-            self.record_refusal(account, &person.email, origin).await;
+            self.send_refusal(refusal(account, &person.email, ""), origin).await;
         }
 
         // The lock of a directory may just have yielded the address. Agents then revoke its tokens a
@@ -125,4 +141,9 @@ impl Provider {
                 .await;
         }
     }
+}
+
+fn refusal(account: AccountRef<'_>, email: &str, reason: &str) -> RecordRefusal {
+    let (email, reason) = (email.to_owned(), reason.to_owned());
+    RecordRefusal { account: Some(account.to_id()), email, reason, is_heir: false }
 }

@@ -505,6 +505,14 @@ kinds! {
         remedy: "Run muster restore status, which names them with the commands that adopt or drop them.",
         concern: License, command: "muster restore status", runbook: "Clusters know more than Muster",
     }
+    /// Somebody has the email address of another person, and is denied while that address has roles. The problem
+    /// is reported until the address is released, for at most a week after the last attempt.
+    AddressHasRoles = "address_has_roles" {
+        scope: External, alarm: GroupEvent, readiness: Ready, impairment: NONE,
+        title: "The next owner of an address cannot sign in",
+        remedy: "Run muster doctor, which names the address. For a newcomer, run muster user release ADDRESS. For somebody who has returned, add --force.",
+        concern: Directory, command: "muster doctor", runbook: "address_has_roles",
+    }
     /// The last scheduled backup has failed. The incident `MusterBackupFailing` reports that.
     BackupsFailing = "backups_failing" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,

@@ -67,6 +67,8 @@ impl AuthState {
             expires_us: token.expires.as_micros(),
             issued_index: token.issued_index,
             created_by: token.created_by.as_deref().unwrap_or_default().to_owned(),
+            issued_us: token.issued.as_micros(),
+            browser_session_id: token.browser_session.as_deref().unwrap_or_default().to_owned(),
         })
     }
 
@@ -134,6 +136,8 @@ impl AuthState {
             let expires = record.expires();
             self.tokens.insert(digest, &record.subject, expires, record.issued_index);
             self.tokens.set_creator(&digest, &record.created_by);
+            let issued = crate::LogTime::from_micros(record.issued_us);
+            self.tokens.set_origin(&digest, issued, &record.browser_session_id);
         }
         Ok(())
     }

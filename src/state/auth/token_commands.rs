@@ -60,6 +60,9 @@ impl ReplicatedCommand for IssueRobotToken {
         if entry.has(Feature::TokenCreators) {
             auth.tokens.set_creator(&digest, caller.name());
         }
+        if entry.has(Feature::TokenOrigins) {
+            auth.tokens.set_origin(&digest, entry.time, "");
+        }
         Ok(TokenIssued { subject, ..TokenIssued::default() }.with_expires(expires))
     }
 }

@@ -50,6 +50,18 @@ pub struct AuthToken {
     pub issued_index: u64,
     /// Who has issued or restored the token. None for a login, for root, and below feature level 12.
     pub created_by: Option<Arc<str>>,
+    /// [`LogTime::NEVER`] for root, for a restored token, and below feature level 13.
+    pub issued: LogTime,
+    /// The browser session of the login that has issued the token.
+    pub browser_session: Option<Arc<str>>,
+}
+
+/// Two of a million tokens have the same ID with a probability of less than one in ten million.
+pub const ID_BYTES: usize = 8;
+
+/// Identifies a token, but cannot be used in its place.
+pub fn id_of(digest: &Digest) -> String {
+    format!("{:016x}", digest.first_chunk::<ID_BYTES>().map_or(0, |it| u64::from_be_bytes(*it)))
 }
 
 impl AuthToken {
@@ -230,6 +242,8 @@ impl AuthTokens {
             expires,
             issued_index: issued,
             created_by: None,
+            issued: LogTime::NEVER,
+            browser_session: None,
         };
         self.by_subject.insert((Arc::clone(&subject), issued, digest));
         if expires != LogTime::NEVER {
@@ -254,6 +268,14 @@ impl AuthTokens {
     pub(crate) fn set_creator(&mut self, digest: &Digest, creator: &str) {
         if let Some(token) = self.by_digest.get_mut(digest) {
             token.created_by = (!creator.is_empty()).then(|| Arc::from(creator));
+        }
+    }
+
+    pub(crate) fn set_origin(&mut self, digest: &Digest, issued: LogTime, browser_session: &str) {
+        if let Some(token) = self.by_digest.get_mut(digest) {
+            token.issued = issued;
+            token.browser_session =
+                (!browser_session.is_empty()).then(|| Arc::from(browser_session));
         }
     }
 

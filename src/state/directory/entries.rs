@@ -22,7 +22,7 @@ impl AccountHandler<'_> {
         // An address that a colleague still has is a typing error, and must not make them one person.
         let is_free = !self.has_present_holder(connector, &name);
         let has_moved = is_free && move_to(&mut account, &change.address, self.entry.time);
-        self.identity.sign_ins.accounts.set(account);
+        self.people_handler().set_account(account);
         if !has_moved {
             return;
         }

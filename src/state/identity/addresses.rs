@@ -104,6 +104,27 @@ impl<'a> Accounts<'a> {
         holders
     }
 
+    /// Whether an account has, or has had, this address, and has not passed it on.
+    pub fn is_held(self, email: &str) -> bool {
+        !self.holders_of(email).is_empty()
+    }
+
+    /// Whether an account signs in with this address.
+    pub fn is_current(self, email: &str) -> bool {
+        self.holders_of(email).iter().any(|holder| !has_given_up(holder.account, email))
+    }
+
+    /// The addresses with which nobody signs in any more, each with the present one of its holder.
+    pub fn former_addresses(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let moved = self.identity.sign_ins.accounts.iter().filter(|it| it.addresses.len() > 1);
+        moved.flat_map(move |account| {
+            let former = held_addresses(account).filter(move |it| !self.is_current(&it.email));
+            former.filter_map(|it| {
+                Some((it.email.as_str(), current_address(account)?.email.as_str()))
+            })
+        })
+    }
+
     /// The accounts that have or had this address, ID or other name.
     pub fn accounts_named(self, name: &str) -> Vec<&'a Account> {
         self.identity.sign_ins.accounts.named(&UserName::folded(name))

@@ -28,6 +28,7 @@ pub mod sign_outs;
 mod stored_report;
 pub mod sync;
 pub mod users;
+mod withdrawals;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -153,6 +153,7 @@ impl AgentHandler<'_> {
             );
         }
         self.modify_managed(id, |row| {
+            super::withdrawals::forget_confirmed(row, &report);
             row.report = Some(report);
             row.set_reported(now);
             row.lock_confirmations.extend(confirmation);

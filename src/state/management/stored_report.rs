@@ -128,6 +128,12 @@ impl Agents<'_> {
         if self.entry.has(Feature::ReportedUserAddresses) {
             record.user_address = stored_form(&observation.user_address);
         }
+        if self.entry.has(Feature::RoleWithdrawals)
+            && let Some((stored, sent)) = record.access.as_mut().zip(observation.access.as_ref())
+        {
+            // An agent cannot confirm a withdrawal in advance.
+            stored.withdrawn = self.management.known_revision(sent.withdrawn);
+        }
         if !self.entry.has(Feature::AgentSettings) {
             return observation_at_level_5(record, self.entry);
         }
@@ -172,6 +178,7 @@ fn observation_record(observation: &v1::ClusterObservation) -> ClusterObservatio
             read_at: reading.read_at,
             request: reading.request,
             problem: problem(&reading.problem),
+            withdrawn: 0,
         }),
         ..ClusterObservation::default()
     }

@@ -139,6 +139,7 @@ impl<'a> Agents<'a> {
             installation: String::new(),
             announced_ca: management.ca_to_follow(id),
             access: self.access_request(id),
+            withdrawals: management.withdrawals_to_apply(id),
         })
     }
 
@@ -350,7 +351,7 @@ fn left_roles(report: &SyncReport) -> Vec<BoundRole> {
         .collect()
 }
 
-fn role_message(role: &muster_log::BoundRole) -> BoundRole {
+pub(super) fn role_message(role: &muster_log::BoundRole) -> BoundRole {
     let muster_log::BoundRole { project, principal, role, is_withdrawn } = role.clone();
     BoundRole { project, principal, role, is_withdrawn }
 }

@@ -1,12 +1,13 @@
 //! Takes an address from its earlier owner when somebody else has got it.
 //! [`crate::identity::addresses`] explains the terms.
 
-use muster_log::{AccountAddress, AccountId};
+use muster_log::{Account, AccountAddress, AccountId};
 
 use super::PeopleHandler;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::Holder;
+use crate::identity::addresses::{Holder, current_address, has_given_up};
+use crate::level::Feature;
 use crate::{LogTime, limits};
 
 impl PeopleHandler<'_> {
@@ -43,6 +44,26 @@ impl PeopleHandler<'_> {
         let name = UserName::of_address(&last_use.email).into_principal();
         self.auth.tokens.revoke_subject(&name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
         self.sign_out_of_clusters(&name, last_use.seen(), "the address has a new owner");
+    }
+
+    /// Stores an account. If it has moved to another address, the tokens of the previous one end, because they
+    /// would keep its roles for weeks.
+    pub(crate) fn set_account(&mut self, account: Account) {
+        let stored = self.accounts().stored_account(AccountRef::of_row(&account));
+        let previous =
+            stored.and_then(current_address).filter(|it| it.is_verified && !it.is_passed_on);
+        let previous = previous.filter(|it| has_given_up(&account, &it.email)).cloned();
+        self.identity.sign_ins.accounts.set(account);
+
+        let Some(previous) = previous.filter(|_| self.entry.has(Feature::RoleWithdrawals)) else {
+            return;
+        };
+        let holders = self.accounts().holders_of(&previous.email);
+        if holders.iter().all(|holder| has_given_up(holder.account, &previous.email)) {
+            let name = UserName::of_address(&previous.email).into_principal();
+            self.auth.tokens.revoke_subject(&name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
+            self.sign_out_of_clusters(&name, self.entry.time, "the user has a new address");
+        }
     }
 
     /// Takes an address from the accounts of one person. The address no longer shows that these

@@ -67,11 +67,11 @@ impl ReplicatedCommand for LockUser {
 
         // A connector's lock ends when the user returns to the directory. The caller takes such a
         // lock over, so that it outlasts the return.
-        if !lock.connector_id.is_empty() {
-            lock.connector_id.clear();
+        let keeps_record = was_locked && state.has(Feature::WholeLocks);
+        if !std::mem::take(&mut lock.connector_id).is_empty() && !keeps_record {
             caller.name().clone_into(&mut lock.locked_by);
         }
-        if !self.reason.is_empty() {
+        if !self.reason.is_empty() && !keeps_record {
             lock.reason.clone_from(&self.reason);
         }
         state.management.locks_of_deleted_clusters.remove(&UserName::folded(&self.user));
@@ -85,7 +85,8 @@ fn describe_ended_tokens(state: &State, user: &str) -> Option<String> {
     if !state.has(Feature::SuspendedTokens) {
         return None;
     }
-    let tokens = state.people().reusable_tokens_of(user);
+    let mut tokens = state.people().enrollment_tokens_of(user);
+    tokens.retain(|token| token.is_reusable);
     if tokens.is_empty() {
         return None;
     }
@@ -124,13 +125,11 @@ impl<'a> People<'a> {
         locks.of_address(name).chain(by_account).chain(by_address).next()
     }
 
-    /// The reusable tokens that a lock of the person with this name would end.
-    pub fn reusable_tokens_of(self, name: &str) -> Vec<&'a EnrollmentToken> {
+    /// The tokens that a lock of the person with this name would end.
+    pub fn enrollment_tokens_of(self, name: &str) -> Vec<&'a EnrollmentToken> {
         let Ok(person) = self.find_person(name) else { return Vec::new() };
         let is_own = |token: &&EnrollmentToken| {
-            token.is_reusable
-                && self.entry.time <= token.expires()
-                && person.has_name(&token.created_by)
+            self.entry.time <= token.expires() && person.has_name(&token.created_by)
         };
         self.management.enrollment_tokens.iter().filter(is_own).collect()
     }

@@ -121,10 +121,12 @@ impl PeopleHandler<'_> {
         let holders = self.accounts().holders_of(email);
         let accounts: Vec<_> =
             holders.iter().map(|it| AccountRef::of_row(it.account).to_id()).collect();
-        if accounts.is_empty() || !self.entry.has(Feature::InheritedRoles) {
+        let is_kept = !accounts.is_empty() || self.management.is_being_withdrawn(name);
+        if !is_kept || !self.entry.has(Feature::InheritedRoles) {
             return Err(invalid("user", "no lock refuses this address"));
         }
 
+        self.management.cancel_withdrawals(name);
         self.take_address(&accounts, email);
         self.auth.tokens.revoke_subject(name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
         self.sign_out_of_clusters(name, self.entry.time, "the address has a new owner");

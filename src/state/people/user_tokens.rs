@@ -56,6 +56,13 @@ impl ReplicatedCommand for IssueUserToken {
 
         let expires = state.time + Duration::from_secs(self.ttl_seconds);
         state.auth.tokens.insert(digest, &self.subject, expires, state.index);
+        if state.has(Feature::TokenOrigins) {
+            state.auth.tokens.set_origin(
+                &digest,
+                state.time,
+                claim.as_ref().map_or("", |it| &it.session_id),
+            );
+        }
         if let Some(claim) = &claim {
             update_groups(self, state, claim);
         }

@@ -146,7 +146,7 @@ impl AccountHandler<'_> {
         removed_groups: &BTreeSet<String>,
     ) {
         note_first_uses(&mut account);
-        self.identity.sign_ins.accounts.set(account.clone());
+        self.people_handler().set_account(account.clone());
 
         for address in &account.addresses {
             self.people_handler().hand_over_address(&address.email);

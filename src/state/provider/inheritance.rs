@@ -10,26 +10,61 @@ use crate::LogTime;
 use crate::auth::user_name::UserName;
 use crate::directory::findings::is_absent;
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::has_given_up;
-use crate::people::People;
+use crate::identity::addresses::{has_given_up, held_addresses};
+use crate::people::{People, PeopleHandler};
 
 /// A directory is rebuilt, and an account recreated, within this time.
 const RETURN_TIME_MAX: Duration = Duration::from_hours(24);
 
-impl People<'_> {
+/// Administrators are reminded of a denied login for this long.
+const DENIAL_SHOWN: Duration = Duration::from_hours(7 * 24);
+
+impl<'a> People<'a> {
     /// Whether this login is the first one of another person with an address that has roles.
     pub fn would_inherit_roles(self, connector: &str, person: &Person, now: LogTime) -> bool {
         let account = AccountRef::new(connector, Some(person));
-        let holders = self.accounts().holders_of(&person.email);
+        self.would_inherit(account, &person.email, &other_names(person), now)
+    }
+
+    /// As `would_inherit_roles`, for an account with these login names.
+    pub fn would_inherit(
+        self,
+        account: AccountRef<'_>,
+        email: &str,
+        names: &[String],
+        now: LogTime,
+    ) -> bool {
+        let holders = self.accounts().holders_of(email);
         if holders.iter().any(|holder| AccountRef::of_row(holder.account) == account) {
             return false;
         }
 
         // At another connector, it is the same person who has moved to another provider.
         let mut earlier = holders.iter().map(|holder| holder.account);
-        earlier.any(|it| {
-            AccountRef::of_row(it).connector == connector && is_other_person(it, person, now)
-        }) && self.has_roles(&person.email)
+        let has_other_owner = earlier.any(|it| {
+            AccountRef::of_row(it).connector == account.connector
+                && is_other_person(it, email, names, now)
+        });
+        let user = UserName::of_address(email).into_principal();
+        (has_other_owner || self.management.is_being_withdrawn(&user)) && self.has_roles(email)
+    }
+
+    /// Whether a refusal of this account would make a directory's lock give up an address that has roles.
+    pub fn would_free_roles(self, account: AccountRef<'_>, email: &str) -> bool {
+        let user = UserName::of_address(email).into_principal();
+        let holders = self.accounts().holders_of(email);
+        self.management.locks().of_address(&user).any(|lock| !lock.connector_id.is_empty())
+            && holders.iter().all(|holder| AccountRef::of_row(holder.account) != account)
+            && self.has_roles(email)
+    }
+
+    /// The addresses whose next owners were denied lately, and would still be.
+    pub fn addresses_with_denied_heirs(self, now: LogTime) -> BTreeSet<&'a str> {
+        let addresses = self.identity.sign_ins.accounts.iter().flat_map(held_addresses);
+        let denied = addresses.filter(|it| {
+            it.heir_denied_us > 0 && now - LogTime::from_micros(it.heir_denied_us) < DENIAL_SHOWN
+        });
+        denied.map(|it| it.email.as_str()).filter(|email| self.has_roles(email)).collect()
     }
 
     /// Whether Muster, a policy or a managed cluster gives a role to this address, in any spelling.
@@ -51,7 +86,22 @@ impl People<'_> {
     }
 }
 
-fn is_other_person(earlier: &Account, person: &Person, now: LogTime) -> bool {
+impl PeopleHandler<'_> {
+    pub(super) fn note_denied_heir(&mut self, email: &str) {
+        let holders = self.accounts().holders_of(email);
+        let accounts: Vec<Account> = holders.iter().map(|it| it.account.clone()).collect();
+        for mut account in accounts {
+            for address in
+                account.addresses.iter_mut().filter(|it| UserName::are_same(&it.email, email))
+            {
+                address.heir_denied_us = self.entry.time.as_micros();
+            }
+            self.identity.sign_ins.accounts.set(account);
+        }
+    }
+}
+
+fn is_other_person(earlier: &Account, email: &str, names: &[String], now: LogTime) -> bool {
     let removal = earlier.last_removal.as_ref().filter(|_| is_absent(earlier));
     if removal.is_some_and(|removal| now - removal.removed() > RETURN_TIME_MAX) {
         return true;
@@ -61,10 +111,9 @@ fn is_other_person(earlier: &Account, person: &Person, now: LogTime) -> bool {
         return false;
     }
 
-    let names = other_names(person);
     let is_shared = |old: &String| names.iter().any(|new| UserName::are_same(old, new));
     let has_other_name = !names.is_empty()
         && !earlier.other_names.is_empty()
         && !earlier.other_names.iter().any(is_shared);
-    has_given_up(earlier, &person.email) || has_other_name
+    has_given_up(earlier, email) || has_other_name
 }

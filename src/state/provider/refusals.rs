@@ -45,6 +45,12 @@ impl ReplicatedCommand for RecordRefusal {
         state.require(Feature::Accounts)?;
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
+        if self.is_heir {
+            state.require(Feature::InheritedRoles)?;
+            state.people_handler().note_denied_heir(&self.email);
+            return Ok(());
+        }
+
         let key = self.account.as_ref().map_or_default(AccountRef::of_id);
         // A locked person may have come with another account, which the lock must then cover, too.
         let user = UserName::of_address(&self.email).into_principal();

@@ -187,6 +187,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/RevokeTokenById: clusterAdmin root
         /muster.v1.Management/RotateSecrets: (off) clusterAdmin root
         /muster.v1.Management/SetPolicy: (off) clusterAdmin root
+        /muster.v1.Management/WithdrawRoles: (off) clusterAdmin root
         /muster.v1.Management/UnlockUser: (off) clusterAdmin root
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root

@@ -31,7 +31,7 @@ pub(super) const SYNONYMS: [&[&str]; 7] = [
 ];
 
 /// These changes ask no question. They accept `--yes`, so that nobody has to remember which ones do.
-const WITHOUT_QUESTION: [&str; 11] = [
+const WITHOUT_QUESTION: [&str; 10] = [
     "user lock",
     "user unlock",
     "connector create",
@@ -39,7 +39,6 @@ const WITHOUT_QUESTION: [&str; 11] = [
     "idp create-connector",
     "idp update-connector",
     "incident ack",
-    "user release",
     "user reset-totp",
     "backup create",
     "replica add",

@@ -236,7 +236,7 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             StatusCode::FORBIDDEN,
             "Your e-mail address belonged to another account",
             "The address still has the roles of that account.",
-            "Ask an administrator to remove those roles. If that account was yours, they can give you its roles with muster user release --force.",
+            "Ask an administrator to run muster user release for your address. If that account was yours, they add --force, which gives you its roles.",
         ),
         LoginError::Denied { reason, .. } => connector_message(&ConnectorError::Denied(reason)),
         LoginError::NoDataKey => NO_DATA_KEY,

@@ -69,12 +69,12 @@ const WITH_NEW_TOKEN: [&str; 3] = ["/CreateEnrollmentToken", "/CreateLink", "/Ge
 
 /// Parts of the paths of the other RPCs that the audit log records as actions.
 #[rustfmt::skip]
-const NOT_REPEATED: [&str; 24] = [
+const NOT_REPEATED: [&str; 25] = [
     // They are executed each time.
     "Agent/", "Backup/", "Membership/", "Replica/", "/Check", "/Test", "/PlanConfiguration", "/Enroll", "/RotateSigningKey",
     "auth_v2.API/Activate", "/Authenticate", "/Heartbeat", "/Pause", "/Unpause", "enterprise_v2.API/Activate",
     // They need an agent, an incident, a directory, a user's account or a restored group.
-    "/Acknowledge", "/DecideRemovals", "/ReleaseFromLock", "/ResetTotp", "Restore/", "/RotateSecrets",
+    "/Acknowledge", "/DecideRemovals", "/ReleaseFromLock", "/ResetTotp", "Restore/", "/RotateSecrets", "/WithdrawRoles",
     // They need the ID of a token, or the digest of a plan.
     "/RevokeTokenById", "/ApplyConfiguration",
     // It ends the token that a repetition would need.

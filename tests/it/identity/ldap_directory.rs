@@ -210,7 +210,9 @@ async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
         assert!(doctor.out.contains(&format!("{principal} among the roles")), "{doctor:?}");
         let described = run("user describe ann").out;
         let mut lines = described.lines().filter(|line| line.contains("debugger"));
-        assert!(lines.all(|line| line.contains("not in force")), "{described}");
+        let is_marked =
+            |line: &str| line.contains("not in force") || line.contains("former address");
+        assert!(lines.all(is_marked), "{described}");
         assert_eq!(run(&format!("auth set enterprise none {principal}")).code, 0);
     }
 
@@ -235,4 +237,44 @@ async fn a_role_for_a_name_that_nobody_can_be_is_refused() {
         removed.contains("has lost debugger") && removed.contains("onCall through group:inner"),
         "{removed}"
     );
+}
+
+#[tokio::test]
+async fn a_poll_sends_few_searches_and_still_finds_a_lost_group() {
+    const USERS: usize = 30;
+    let Some(company) = Company::start(1, "1s", USERS, &json!({})).await else { return };
+    let members: String = (0..USERS)
+        .map(|number| format!("member: {}\n", dn(&format!("u{number}"))))
+        .collect::<Vec<_>>()
+        .concat();
+    let group = "dn: cn=crowd,ou=groups,dc=example";
+    company.ldap.apply_ldif(&format!("{group}\nobjectClass: groupOfNames\ncn: crowd\n{members}"));
+    for number in 0..USERS {
+        assert!(company.signs_in(&format!("u{number}")).await);
+    }
+
+    let admin = root_cli(&company.replicas, 0);
+    let checked = || {
+        company
+            .replicas
+            .metric(0, "muster_directory_last_check_timestamp_seconds{connector=\"co\"}")
+    };
+    let wait_for_round = || {
+        let before = checked();
+        wait::until("a round", || (checked() > before).then_some(()));
+    };
+    (0..2).for_each(|_| wait_for_round());
+    let (searches, start) = (company.ldap.searches(), std::time::Instant::now());
+    wait_for_round();
+    let rounds = usize::try_from(start.elapsed().as_secs()).unwrap() + 1;
+    assert!((company.ldap.searches() - searches) / rounds < USERS / 3);
+
+    company.ldap.apply_ldif(&format!(
+        "{group}\nchangetype: modify\ndelete: member\nmember: {}\n",
+        dn("u7")
+    ));
+    wait::until("the lost group", || {
+        let removals = describe(&admin, "co").to_string();
+        (removals.contains("u7@") && !removals.contains("u8@")).then_some(())
+    });
 }

@@ -126,6 +126,6 @@ impl Administrator {
 }
 
 /// The command that enrolls a cluster without a question.
-pub(super) fn enroll(id: &str, pachd: &TestPachd) -> String {
+pub(crate) fn enroll(id: &str, pachd: &TestPachd) -> String {
     format!("cluster create {id} --cluster {} --yes", pachd.address)
 }

@@ -1,6 +1,6 @@
 //! Central management of clusters: enrollment, policies, locks and rotation.
 
-mod administrator;
+pub(crate) mod administrator;
 mod agent;
 mod apply;
 mod closed_clusters;
@@ -35,7 +35,7 @@ use crate::support::replicas::muster;
 use crate::support::test_pachd::TestPachd;
 
 /// `muster agent --credentials`, with a record that survives its restarts.
-struct RunningAgent {
+pub(crate) struct RunningAgent {
     // Dropped before the folder: stops the process, and prints its log after a failure.
     process: Option<Process>,
     folder: TempDir,
@@ -45,7 +45,7 @@ struct RunningAgent {
 }
 
 impl RunningAgent {
-    fn start(credentials: &Path, pachd: &TestPachd) -> RunningAgent {
+    pub(crate) fn start(credentials: &Path, pachd: &TestPachd) -> RunningAgent {
         RunningAgent::with_interval(credentials, pachd, "500ms")
     }
 

@@ -60,7 +60,7 @@ impl LdapServer {
         let process = Command::new(SLAPD)
             .arg("-f")
             .arg(&configuration)
-            .args(["-d", "0", "-h"])
+            .args(["-d", "stats", "-h"])
             .arg(format!("ldap://127.0.0.1:{plain} ldaps://127.0.0.1:{encrypted}"))
             .stderr(fs::File::create(folder.path().join("log")).unwrap())
             .spawn()
@@ -69,6 +69,11 @@ impl LdapServer {
         wait::until("slapd to listen", || std::net::TcpStream::connect(("127.0.0.1", plain)).ok());
         directory.apply_ldif(&test_entries());
         Some(directory)
+    }
+
+    /// The number of searches so far.
+    pub(crate) fn searches(&self) -> usize {
+        fs::read_to_string(self.folder.path().join("log")).unwrap().matches(" SRCH base=").count()
     }
 
     /// Applies LDIF changes. Entries without a `changetype` are added.

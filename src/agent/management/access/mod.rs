@@ -4,6 +4,7 @@
 mod parts;
 mod pfs;
 mod reading;
+mod withdrawals;
 
 use std::time::Duration;
 
@@ -96,6 +97,7 @@ impl Manager {
         reporter: &AccessReporter,
         request: AccessRequest,
     ) -> Result<AccessReading, Status> {
+        let withdrawn = self.withdraw_roles(&reporter.pachd).await?;
         let read_at = clock::to_message(self.clock.now()).seconds;
         let bytes_max = saturating_cast::<usize>(request.bytes_max);
         let record = self.record();
@@ -122,7 +124,13 @@ impl Manager {
             }
             info!(parts = count, "reported who has access");
         }
-        Ok(AccessReading { digest, read_at, request: request.revision, problem: String::new() })
+        Ok(AccessReading {
+            digest,
+            read_at,
+            request: request.revision,
+            problem: String::new(),
+            withdrawn,
+        })
     }
 
     fn note_reading(&self, outcome: Result<AccessReading, Status>) {

@@ -28,19 +28,8 @@ pub(super) async fn read(
     let tokens = if_implemented(pachd.robot_tokens().await, "robot tokens", &mut facts.omission)?;
     facts.robots = robots(tokens, now_seconds);
 
-    // Before version 2.5, pachd has no projects, so nothing is missing.
-    let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
-    let repos = pfs::repos(pachd).await;
-    if repos.is_err() {
-        // A paused pachd keeps its previous report. One that never serves files gets a partial one.
-        pachd.check_is_running().await?;
-    }
-    let mut repos = if_implemented(repos, "repos", &mut facts.omission)?;
-    projects.sort();
-    repos.sort();
-
     let mut bytes = 0;
-    for path in [ResourcePath::default()].into_iter().chain(projects).chain(repos) {
+    for path in resources(pachd, &mut facts.omission).await? {
         let binding = read_binding(pachd, policies, path).await?;
         bytes += binding.encoded_len();
         facts.bindings.push(binding);
@@ -51,6 +40,24 @@ pub(super) async fn read(
 
     facts.members = read_members(pachd, &facts.bindings, &mut facts.omission).await?;
     Ok(facts)
+}
+
+/// The cluster, its projects, and its repos.
+pub(super) async fn resources(
+    pachd: &Connection,
+    omission: &mut String,
+) -> Result<Vec<ResourcePath>, Status> {
+    // Before version 2.5, pachd has no projects, so nothing is missing.
+    let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
+    let repos = pfs::repos(pachd).await;
+    if repos.is_err() {
+        // A paused pachd keeps its previous report. One that never serves files gets a partial one.
+        pachd.check_is_running().await?;
+    }
+    let mut repos = if_implemented(repos, "repos", omission)?;
+    projects.sort();
+    repos.sort();
+    Ok([ResourcePath::default()].into_iter().chain(projects).chain(repos).collect())
 }
 
 fn if_implemented<T>(
@@ -87,13 +94,10 @@ fn robots(tokens: Vec<TokenInfo>, now_seconds: i64) -> Vec<ClusterRobot> {
 async fn read_binding(
     pachd: &Connection,
     policies: &Policies,
-    (project, repo): ResourcePath,
+    path: ResourcePath,
 ) -> Result<ResourceBinding, Status> {
-    let binding = if repo.is_empty() {
-        pachd.binding(&project).await?
-    } else {
-        pachd.repo_binding(&project, &repo).await?
-    };
+    let binding = pachd.binding_at(&path).await?;
+    let (project, repo) = path;
 
     let mut entries = Vec::new();
     for (principal, roles) in binding {

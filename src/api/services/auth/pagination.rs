@@ -128,6 +128,8 @@ mod tests {
             expires: LogTime::NEVER,
             issued_index: 5,
             created_by: None,
+            issued: LogTime::NEVER,
+            browser_session: None,
         };
         let text = page_token(&[7; 32], &token);
         assert_eq!(
@@ -148,6 +150,8 @@ mod tests {
             expires: LogTime::NEVER,
             issued_index: 5,
             created_by: None,
+            issued: LogTime::NEVER,
+            browser_session: None,
         };
         let many = |count: usize| std::iter::repeat_n((&[7; 32], &token), count);
         let (fitting, next) = page(many(19_000), None).unwrap();

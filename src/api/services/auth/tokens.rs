@@ -4,7 +4,9 @@ use muster_actors::session::{
     ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
 };
 use muster_base::net::error_reason::ErrorReason;
+use muster_log::caller::Who;
 use muster_log::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
+use muster_log::{EndSessions, Internal};
 use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
     DeleteExpiredAuthTokensRequest, DeleteExpiredAuthTokensResponse, ExtractAuthTokensRequest,
@@ -106,8 +108,26 @@ impl AuthService {
         call: Call,
         request: Request<RevokeAuthTokenRequest>,
     ) -> Result<RevokeAuthTokenResponse, Status> {
-        let token_digest = token_digest(&request.get_ref().token).to_vec().into();
-        let removed = self.server.session.send(call, RevokeToken { token_digest }).await?;
+        let digest = token_digest(&request.get_ref().token);
+        // Whoever revokes the token of the request signs out. The browser's session ends first, because the
+        // request cannot be repeated without the token.
+        if matches!(&call.caller.who, Some(Who::TokenDigest(own)) if *own == digest[..]) {
+            let (state, _) = self.admission.current_state(&call).await?;
+            if let Some(id) =
+                state.auth().tokens().get(&digest).and_then(|it| it.browser_session.as_deref())
+            {
+                let own = Call::internal(Internal::AuthServer, call.deadline);
+                self.server
+                    .identity
+                    .send(own, EndSessions { ids: vec![id.to_owned()], user: String::new() })
+                    .await?;
+            }
+        }
+        let removed = self
+            .server
+            .session
+            .send(call, RevokeToken { token_digest: digest.to_vec().into() })
+            .await?;
         Ok(RevokeAuthTokenResponse { number: number_message(removed.number) })
     }
 

@@ -10,6 +10,7 @@ use muster_proto::v1::{
 };
 use muster_replica::{Call, CallError};
 use muster_state::auth::user_name::{UserName, check_user};
+use muster_state::directory::findings::is_absent;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::identity::accounts::AccountRef;
@@ -39,7 +40,7 @@ pub(super) async fn lock(
     request: LockUserRequest,
 ) -> Result<LockUserResponse, Status> {
     let command = LockUser { user: with_prefix(&request.user), reason: request.reason };
-    let ending_tokens = state.people().reusable_tokens_of(&command.user);
+    let ending_tokens = state.people().enrollment_tokens_of(&command.user);
     let ended_enrollment_tokens = ending_tokens.into_iter().map(token_message).collect();
     let log::LockApplied {
         lock,
@@ -124,8 +125,8 @@ fn require_no_roles(view: &View<'_>, user: String) -> Result<(), Status> {
     let roles = remaining_access::roles_of(view, vec![user])?.items;
     let Some(first) = roles.first() else { return Ok(()) };
     Err(Status::failed_precondition(format!(
-        "the next owner of the address would get its roles, such as {}: remove them as muster user \
-         describe-lock shows, or add --force",
+        "the next owner of the address would get its roles, such as {}: withdraw them with \
+         WithdrawRoles, or set force",
         first.description
     )))
 }
@@ -239,6 +240,11 @@ pub(super) fn describe(
         }
     }
 
+    let accounts = lock
+        .accounts
+        .iter()
+        .filter_map(|id| view.state.accounts().stored_account(AccountRef::of_id(id)));
+    let absent = accounts.filter(|account| is_absent(account));
     Ok(DescribeLockResponse {
         status: Some(status),
         clusters: by_state.into_values().flatten().collect(),
@@ -246,6 +252,7 @@ pub(super) fn describe(
             && !lock.is_unlocked
             && !review::has_used_cluster(view, &lock.user),
         time: view.now.to_proto(),
+        absent_from: absent.map(|it| AccountRef::of_row(it).connector.to_owned()).collect(),
     })
 }
 

@@ -19,6 +19,7 @@ mod rotation;
 mod samples;
 mod tokens;
 mod users;
+mod withdrawal;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
@@ -40,7 +41,7 @@ use muster_proto::v1::{
     ReleaseFromLockResponse, RemovePolicyRequest, RevokeEnrollmentTokenRequest,
     RevokeEnrollmentTokenResponse, RevokeTokenByIdRequest, RevokeTokenByIdResponse,
     RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest,
-    UnlockUserResponse, management_server,
+    UnlockUserResponse, WithdrawRolesRequest, WithdrawRolesResponse, management_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{Call, StateRead};
@@ -97,6 +98,7 @@ confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::c
 lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
 unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
 release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
+withdraw_roles(WithdrawRolesRequest) -> WithdrawRolesResponse: withdrawal::withdraw;
 revoke_token_by_id(RevokeTokenByIdRequest) -> RevokeTokenByIdResponse: tokens::revoke;
 forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
 list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{
-    AccessRow, ListAccessRequest, ListRemainingAccessRequest, ListRemainingAccessResponse,
-    RemainingAccess,
+    ListAccessRequest, ListRemainingAccessRequest, ListRemainingAccessResponse, RemainingAccess,
 };
 use muster_state::auth::principal::ROBOT_PREFIX;
 use muster_state::auth::user_name::UserName;
-use muster_views::review::MUSTER;
+use muster_views::review::role_text;
 use muster_views::shell::quote;
 use tonic::Status;
 
@@ -44,14 +43,23 @@ pub(super) fn roles_of(
     let own = reviewed.rows.iter().filter(|row| {
         UserName::is_user(&row.principal) && !row.role.is_empty() && row.through.is_empty()
     });
-    // A policy has rows in many clusters, and one command for all of them.
+    // A policy has rows in many clusters.
     let mut policies = BTreeSet::new();
     for row in own {
+        let command =
+            format!("muster user release {}", quote(UserName::without_prefix(&row.principal)));
+        let mut add = |description| {
+            items.push(RemainingAccess {
+                description,
+                command: command.clone(),
+                cluster: String::new(),
+            })
+        };
         if !row.policy.is_empty() && policies.insert((&row.policy, &row.principal)) {
-            items.push(policy_item(view, row));
+            add(format!("the roles of the policy {}", row.policy));
         }
         if row.source == "person" {
-            items.push(direct_role_item(row));
+            add(role_text(row));
         }
     }
 
@@ -73,66 +81,4 @@ fn robot_tokens(view: &View<'_>, names: &[String]) -> Vec<RemainingAccess> {
         cluster: String::new(),
     });
     items.collect()
-}
-
-fn policy_item(view: &View<'_>, row: &AccessRow) -> RemainingAccess {
-    let policy = view.state.management().policies().get(&row.policy);
-    let name = quote(&row.policy);
-    let command = if policy.is_some_and(|it| it.definition.principals.len() == 1) {
-        format!("muster policy delete {name}")
-    } else {
-        format!("muster policy update {name} --remove-principal {}", quote(&row.principal))
-    };
-    RemainingAccess {
-        description: format!("the roles of the policy {}", row.policy),
-        command,
-        cluster: String::new(),
-    }
-}
-
-fn direct_role_item(row: &AccessRow) -> RemainingAccess {
-    let AccessRow { principal, role, resource, cluster, .. } = row;
-    let is_at_muster = cluster == MUSTER;
-    let target = match resource.split_once(' ') {
-        None if is_at_muster => "enterprise".to_owned(),
-        None => "cluster".to_owned(),
-        Some((kind, path)) => match path.split_once('/') {
-            Some((project, repo)) => format!("{kind} --project {} {}", quote(project), quote(repo)),
-            None => format!("{kind} {}", quote(path)),
-        },
-    };
-    let (program, place, description) = if is_at_muster {
-        ("muster", "", format!("{role} at Muster"))
-    } else {
-        ("pachctl", cluster.as_str(), format!("{role} on {resource} in {cluster}"))
-    };
-    RemainingAccess {
-        description,
-        command: format!("{program} auth set {target} none {}", quote(principal)),
-        cluster: place.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_direct_role_has_its_command() {
-        for (cluster, resource, command) in [
-            (MUSTER, "cluster", "muster auth set enterprise none user:a@x"),
-            ("lab", "cluster", "pachctl auth set cluster none user:a@x"),
-            ("lab", "project p", "pachctl auth set project p none user:a@x"),
-            ("lab", "repo r", "pachctl auth set repo r none user:a@x"),
-            ("lab", "repo p/r;x", "pachctl auth set repo --project p 'r;x' none user:a@x"),
-        ] {
-            let row = AccessRow {
-                principal: "user:a@x".to_owned(),
-                cluster: cluster.to_owned(),
-                resource: resource.to_owned(),
-                ..AccessRow::default()
-            };
-            assert_eq!(direct_role_item(&row).command, command);
-        }
-    }
 }

@@ -11,7 +11,7 @@ use muster_replica::Call;
 use muster_state::State;
 use muster_state::auth::principal::ROBOT_PREFIX;
 use muster_state::auth::principal::ROOT;
-use muster_state::auth::tokens::AuthToken;
+use muster_state::auth::tokens::{self, AuthToken, ID_BYTES};
 use muster_state::auth::user_name::UserName;
 use muster_state::secret::Digest;
 use tonic::Status;
@@ -21,15 +21,13 @@ use super::{ManagementService, View};
 use crate::repetition;
 
 const PAGE_MAX: usize = 5000;
-/// Two of a million tokens have the same ID with a probability of less than one in ten million.
-const ID_BYTES: usize = 8;
 
 /// A person may have chosen the root token, so a part of its digest would help to guess it.
 pub(super) fn id_of(digest: &Digest, token: &AuthToken) -> String {
     if *token.subject == *ROOT {
         return String::new();
     }
-    hex::encode(digest.get(..ID_BYTES).unwrap_or_default())
+    tokens::id_of(digest)
 }
 
 /// Finds the creator also of the tokens from before feature level 12, as long as the audit log has them.
@@ -59,14 +57,23 @@ impl Creators {
     }
 }
 
+/// An empty list for a name that no token can have would look like good news.
+fn filter(name: &str) -> Result<Option<String>, Status> {
+    if !name.is_empty() && !name.contains([':', '@']) {
+        return Err(Status::invalid_argument(format!(
+            "no token can have the principal {name:?}: give an e-mail address or robot:NAME"
+        )));
+    }
+    Ok((!name.is_empty()).then(|| with_prefix(name)))
+}
+
 pub(super) fn list(
     view: &View<'_>,
     request: &ListTokensRequest,
 ) -> Result<ListTokensResponse, Status> {
     let start = hex::decode(&request.page_token)
         .map_err(|_| Status::invalid_argument("the page token is invalid"))?;
-    let [owner, creator] = [&request.owner, &request.created_by]
-        .map(|name| (!name.is_empty()).then(|| with_prefix(name)));
+    let (owner, creator) = (filter(&request.owner)?, filter(&request.created_by)?);
     let admits =
         |wanted: Option<&str>, name: &str| wanted.is_none_or(|it| UserName::are_same(it, name));
     let creators = Creators::new(view);
@@ -92,6 +99,8 @@ pub(super) fn list(
             owner: token.subject.to_string(),
             created_by: creators.of(token).to_owned(),
             expires_at: token.expires.to_proto(),
+            issued_at: token.issued.to_proto(),
+            issue_number: token.issued_index,
         });
     }
     Ok(page)

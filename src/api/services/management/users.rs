@@ -21,6 +21,7 @@ use muster_system::saturating_cast;
 use prost::Message as _;
 use tonic::Status;
 
+use super::enrollment::token_message;
 use super::locks::{lock_message, with_prefix};
 use super::{ManagementService, View, access, directories, review};
 use crate::principals::present_names;
@@ -134,12 +135,14 @@ pub(super) fn describe(
     let access = principals(view.state, &person).into_iter().filter_map(|principal| {
         access::of_principal(view, &GetAccessRequest { principal, filter: None }).ok()
     });
+    let enrollment_tokens = view.state.people().enrollment_tokens_of(&with_prefix(&request.user));
     Ok(DescribeUserResponse {
         accounts: accounts.map(|account| account_message(view, account)).collect(),
         access: access.collect(),
         lock: lock.map(lock_message),
         time: view.now.to_proto(),
         job_rule,
+        enrollment_tokens: enrollment_tokens.into_iter().map(token_message).collect(),
         ..at_muster(view, &person)
     })
 }

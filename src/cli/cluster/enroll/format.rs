@@ -14,10 +14,10 @@ use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
 use crate::arguments::confirm::ConfirmOptions;
-use crate::cluster::default_roles::DEFAULT_ROLES;
 use crate::cluster::effects::{self, EffectJson};
 use crate::format::table::{or_dash, properties};
 use crate::output;
+use muster_views::default_roles::DEFAULT_ROLES;
 
 #[derive(Serialize)]
 pub(super) struct EnrollmentJson<'a> {

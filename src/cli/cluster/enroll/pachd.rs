@@ -14,10 +14,10 @@ use tonic::{Code, Status};
 
 use crate::client::connect::Server;
 use crate::client::failures::is_auth_inactive;
-use crate::cluster::default_roles::DEFAULT_ROLES;
 use crate::output::{Exit, Failure};
 use crate::pachctl::auth::if_implemented;
 use crate::pachctl::auth::login_setup::current_login;
+use muster_views::default_roles::DEFAULT_ROLES;
 
 const ADMIN: &str = "clusterAdmin";
 

@@ -5,6 +5,8 @@ use muster_pachyderm::auth_v2::{
     GetRobotTokenRequest, RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest,
     RotateRootTokenRequest, WhoAmIRequest, WhoAmIResponse,
 };
+use muster_state::auth::tokens::id_of;
+use muster_state::secret::token_digest;
 use muster_system::saturating_cast;
 use muster_text::go_duration;
 use serde::Serialize;
@@ -83,6 +85,9 @@ pub(crate) struct GetRobotToken {
 #[derive(Serialize)]
 struct TokenJson<'a> {
     token: &'a str,
+    /// Only Muster's tokens have one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 impl GetRobotToken {
@@ -101,8 +106,13 @@ impl GetRobotToken {
         let request = GetRobotTokenRequest { robot: self.robot, ttl };
         let response = server.call(server.auth().get_robot_token(request)).await;
         let token = response.map_err(|status| failure_without_code(&status))?.token;
+        let id = server.is_muster().then(|| id_of(&token_digest(&token)));
         if self.shown.is_json() {
-            return output::secret(&output::json_text(TokenJson { token: &token }));
+            return output::secret(&output::json_text(TokenJson { token: &token, id }));
+        }
+        // Standard output stays as pachctl prints it.
+        if let Some(id) = id.filter(|_| !self.quiet) {
+            output::write_stderr_line(&format!("ID: {id}"));
         }
         output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })
     }

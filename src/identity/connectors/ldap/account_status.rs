@@ -16,6 +16,7 @@ use super::super::error::ConnectorError;
 use super::active_directory::{SID, escape_bytes};
 use super::connection::{ENTRY_GONE, LdapConnection};
 use super::entry::LdapEntry;
+use super::known_groups::{Confirmation, Member};
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, UserSearch, presence_condition};
 use super::{LdapConnector, account, groups, run_with_timeout, servers};
 
@@ -44,12 +45,15 @@ impl SearchableDirectory for LdapConnector {
         run_with_timeout(async move {
             let groups = match scope {
                 LookupScope::Users => None,
-                LookupScope::Groups => settings.groups.as_ref(),
+                LookupScope::KnownGroups | LookupScope::Groups => settings.groups.as_ref(),
             };
             let (server, connection) = servers::connect_in_order(&settings).await?;
             let mut lookup = Lookup { connection, settings: &settings, groups };
 
-            let statuses = lookup.run(&accounts).await;
+            let statuses = match groups.filter(|_| scope == LookupScope::KnownGroups) {
+                Some(groups) => lookup.confirm_groups(&accounts, groups).await,
+                None => lookup.run(&accounts).await,
+            };
             lookup.connection.close().await;
             Ok(AccountStatuses { server, accounts: statuses? })
         })
@@ -90,6 +94,35 @@ impl Lookup<'_> {
             && !statuses.iter().any(|(status, _)| shows_memberships(status))
         {
             self.check_sees_members(groups).await?;
+        }
+        Ok(statuses)
+    }
+
+    async fn confirm_groups(
+        &mut self,
+        accounts: &[KnownAccount],
+        settings: &GroupSearch,
+    ) -> Result<Vec<(AccountStatus, EntryFacts)>, ConnectorError> {
+        let users = &self.settings.users;
+        let mut statuses = Vec::new();
+        for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
+            let entries = self.find_entries(some).await?;
+            let own: Vec<_> = some.iter().map(|it| entries_of(users, it, &entries)).collect();
+            let found = some.iter().zip(&own).filter(|(_, own)| own.len() == 1);
+            let mut members: Vec<_> = found
+                .flat_map(|(it, own)| own.iter().map(|entry| Member::new(entry, &it.groups)))
+                .collect();
+            Confirmation { connection: &mut self.connection, settings }.run(&mut members).await?;
+
+            let mut members = members.iter();
+            for (account, own) in some.iter().zip(&own) {
+                let member = if own.len() == 1 { members.next() } else { None };
+                let groups = member.map(Member::confirmed_groups);
+                statuses.push((
+                    AccountStatus::Present { email: account.email.clone(), groups },
+                    EntryFacts::default(),
+                ));
+            }
         }
         Ok(statuses)
     }

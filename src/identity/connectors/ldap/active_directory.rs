@@ -27,6 +27,10 @@ pub(super) fn primary_group(user: &LdapEntry) -> Option<String> {
     Some(escape_bytes(&sid))
 }
 
+pub(super) fn escaped_sid(entry: &LdapEntry) -> Option<String> {
+    Some(escape_bytes(&sid_bytes(entry.value(SID)?)?))
+}
+
 /// The SIDs in the user's `tokenGroups`, escaped for a filter.
 pub(super) async fn token_groups(
     connection: &mut LdapConnection,

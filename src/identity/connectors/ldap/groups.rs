@@ -20,7 +20,7 @@ const TOO_MANY_FOUND: ConnectorError = ConnectorError::InvalidResponse(
     "the user is in more than 10,000 groups: restrict them with groupSearch.filter",
 );
 /// Levels of nested groups.
-const DEPTH_MAX: usize = 16;
+pub(super) const DEPTH_MAX: usize = 16;
 /// Conditions of one search filter.
 const CONDITIONS_MAX: usize = 50;
 /// The same for SIDs, which are short and indexed. Windows allows a user 1,015 groups.
@@ -115,14 +115,10 @@ impl MatcherSearch<'_> {
         self.find(&matcher.group, &escaped(person.values(&matcher.user))).await
     }
 
-    /// The primary group, if the matcher is about Active Directory's memberships.
     async fn primary_groups(&mut self) -> Result<Groups, ConnectorError> {
-        let UserMatcher { user, group, .. } = self.matcher;
-        let is_chain = group.eq_ignore_ascii_case(MEMBER_IN_CHAIN);
-        let is_own_dn = ["DN", "distinguishedName"].iter().any(|it| user.eq_ignore_ascii_case(it));
-        let is_membership = user.eq_ignore_ascii_case(MEMBER_OF)
-            || (is_own_dn && (is_chain || group.eq_ignore_ascii_case("member")));
-        let sid = if is_membership { active_directory::primary_group(self.person) } else { None };
+        let is_chain = self.matcher.group.eq_ignore_ascii_case(MEMBER_IN_CHAIN);
+        let sid =
+            active_directory::primary_group(self.person).filter(|_| is_membership(self.matcher));
         let mut found = self.find(SID, sid.as_slice()).await?;
         if is_chain {
             let dns = escaped(found.keys());
@@ -178,6 +174,13 @@ impl MatcherSearch<'_> {
     }
 }
 
-fn escaped<'a>(values: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+/// Whether the matcher is about Active Directory's memberships, to which the primary group belongs.
+pub(super) fn is_membership(UserMatcher { user, group, .. }: &UserMatcher) -> bool {
+    let is_own_dn = ["DN", "distinguishedName"].iter().any(|it| user.eq_ignore_ascii_case(it));
+    let lists_members = [MEMBER_IN_CHAIN, "member"].iter().any(|it| group.eq_ignore_ascii_case(it));
+    user.eq_ignore_ascii_case(MEMBER_OF) || (is_own_dn && lists_members)
+}
+
+pub(super) fn escaped<'a>(values: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     values.into_iter().map(|value| ldap_escape(value.as_str()).into_owned()).collect()
 }

@@ -9,6 +9,7 @@ mod check;
 mod connection;
 mod entry;
 mod groups;
+mod known_groups;
 mod messages;
 mod places;
 mod results;

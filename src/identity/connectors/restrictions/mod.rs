@@ -66,7 +66,7 @@ impl GroupAffixes {
         format!("{}{group}{}", self.prefix, self.suffix)
     }
 
-    fn remove<'g>(&self, group: &'g str) -> &'g str {
+    pub(super) fn remove<'g>(&self, group: &'g str) -> &'g str {
         let name = group.strip_prefix(&self.prefix).and_then(|it| it.strip_suffix(&self.suffix));
         name.unwrap_or(group)
     }

@@ -71,6 +71,7 @@ impl ScriptLine<'_> {
                 release: self.words.contains(&"release"),
             }),
             "refusal" => Kind::RecordRefusal(RecordRefusal {
+                is_heir: false,
                 reason: String::new(),
                 account: Some(AccountId { connector_id: "ldap".to_owned(), user_id: word.clone() }),
                 email: word,

@@ -89,6 +89,14 @@ impl ScriptLine<'_> {
             "access-refresh" => {
                 Kind::RefreshAccess(muster_log::RefreshAccess { clusters: vec![id] })
             }
+            "withdraw" => Kind::WithdrawRoles(muster_log::WithdrawRoles {
+                clusters: Vec::new(),
+                withdrawal: Some(muster_log::RoleWithdrawal {
+                    principal: id,
+                    successor: self.text("to"),
+                    ..muster_log::RoleWithdrawal::default()
+                }),
+            }),
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
             "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
                 user: id,

@@ -134,6 +134,7 @@ impl Site {
 
         if self.apply(Kind::IssueCode(issue)) != "done" {
             self.apply(Kind::RecordRefusal(RecordRefusal {
+                is_heir: false,
                 account: Some(account),
                 email: login.email.to_owned(),
                 reason: String::new(),

@@ -33,7 +33,8 @@ fn start() -> Value {
 
 #[tokio::test]
 async fn a_round_reads_the_groups_at_the_new_place() {
-    let ann = KnownAccount { user_id: "ann".into(), email: "ann".into(), other_names: Vec::new() };
+    let ann =
+        KnownAccount { user_id: "ann".into(), email: "ann".into(), ..KnownAccount::default() };
 
     let statuses = connector(&start()).look_up(vec![ann], LookupScope::Groups).await.unwrap();
 

@@ -169,3 +169,34 @@ async fn the_users_of_a_deleted_connector_have_no_roles_through_groups() {
     site.admin.ok(&["connector", "delete", "company", "--yes"]);
     assert!(!review().contains("user:ann@example.com"), "{}", review());
 }
+
+#[tokio::test]
+async fn logout_ends_the_session_of_the_browser_that_made_the_token() {
+    let (site, provider) = start(1).await;
+    set_user(&provider, "ann", "ann@example.com", true);
+    let (mut own, mut other) = (Browser::default(), Browser::default());
+    site.log_in(&mut other).await;
+    let token = site.exchange(&site.log_in(&mut own).await).await.unwrap();
+
+    cli_with(&site, &token).ok(&["logout"]);
+    assert_eq!(site.silent_code(&mut own).await, "");
+    assert_ne!(site.silent_code(&mut other).await, "");
+}
+
+#[tokio::test]
+async fn signing_out_of_a_console_with_a_token_ends_the_session_of_that_browser() {
+    let (site, provider) = start(1).await;
+    set_user(&provider, "ann", "ann@example.com", true);
+    let mut browser = Browser::default();
+    site.log_in(&mut browser).await;
+
+    for (page, form) in [("/sign-in", "sign-in"), ("", "sign-out")] {
+        let page = browser.get(&format!("{}/console{page}", site.pages)).await;
+        let fields = [("form-token", &*page.field("form-token")), ("token", ROOT_TOKEN)];
+        assert_eq!(
+            browser.post(&format!("{}/console/{form}", site.pages), &fields).await.status,
+            303
+        );
+    }
+    assert_eq!(site.silent_code(&mut browser).await, "");
+}

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod leaving;
+mod offboarding;
 mod people;
 mod scim;
 mod site;

@@ -64,7 +64,7 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
     assert_eq!(ann["access"][0]["principal"], "user:ann@example.com");
     assert_eq!(
         json!([ann["roles_at_muster"], ann["sessions"], ann["tokens"]]),
-        json!([["debugger", "projectCreator"], 2, 2])
+        json!([["debugger", "projectCreator"], 2, 1])
     );
 
     assert!(site.admin.run(&["user", "lock", "anne"]).err.contains("matches nobody"));
@@ -77,8 +77,8 @@ async fn a_person_is_described_locked_succeeded_and_forgotten() {
 
     set_user(&provider, "next", "ann@example.com", true);
     assert_refused(&site, "is locked").await;
-    let refused = site.admin.fails(&["user", "release", "ann@example.com"]);
-    assert!(refused.contains("such as debugger at Muster"), "{refused}");
+    let unconfirmed = site.admin.run(&["user", "release", "ann@example.com"]);
+    assert!(unconfirmed.code == 2 && unconfirmed.out.contains("debugger"), "{unconfirmed:?}");
     assert_eq!(
         json("user release ann@example.com --force")["lock"]["user"],
         "user:former/ann@example.com"

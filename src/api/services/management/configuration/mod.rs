@@ -14,7 +14,7 @@ mod policy;
 mod receiver;
 mod role_binding;
 mod section;
-mod write;
+pub(super) mod write;
 
 use std::collections::BTreeMap;
 

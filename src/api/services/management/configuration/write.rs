@@ -41,12 +41,15 @@ pub(super) fn steps(run: &DryRun<'_>) -> Vec<Command> {
         let parts = all.clusters.chunks(limits::CLUSTERS_PER_COMMAND_MAX);
         parts.map(|ids| SetClusterAttributes { clusters: ids.to_vec(), ..all.clone() }.into())
     });
-    let step = |kind: Kind| Command {
+    batches.chain(others).map(step).collect()
+}
+
+pub(crate) fn step(kind: Kind) -> Command {
+    Command {
         context: Some(Context { rpc: rpc_of(&kind).to_owned(), ..Context::default() }),
         kind: Some(kind),
         ..Command::default()
-    };
-    batches.chain(others).map(step).collect()
+    }
 }
 
 /// The caller needs its roles for the other steps. So a step that takes away the role of an administrator
@@ -71,6 +74,8 @@ fn rpc_of(kind: &Kind) -> &'static str {
         (matches!(kind, Kind::SetAccessPolicy(_)), rpcs::MANAGEMENT_SET_POLICY),
         (matches!(kind, Kind::RemoveAccessPolicy(_)), rpcs::MANAGEMENT_REMOVE_POLICY),
         (matches!(kind, Kind::ConfirmPolicies(_)), rpcs::MANAGEMENT_CONFIRM_POLICIES),
+        (matches!(kind, Kind::ReleaseFromLock(_)), rpcs::MANAGEMENT_RELEASE_FROM_LOCK),
+        (matches!(kind, Kind::WithdrawRoles(_)), rpcs::MANAGEMENT_WITHDRAW_ROLES),
         (matches!(kind, Kind::SetReceiver(_)), rpcs::NOTIFICATION_SET),
         (matches!(kind, Kind::RemoveReceiver(_)), rpcs::NOTIFICATION_REMOVE),
         (matches!(kind, Kind::StartMaintenance(_)), rpcs::FLEET_START_MAINTENANCE),
@@ -143,7 +148,7 @@ fn halfway_grant(run: &DryRun<'_>) -> Option<String> {
 }
 
 /// `state` is the one from which the steps were planned.
-pub(super) async fn write(
+pub(crate) async fn write(
     server: &'static ServerContext,
     call: Call,
     state: &State,

@@ -66,6 +66,10 @@ pub(super) fn outdated_report(view: &View<'_>, id: &str) -> Option<(Kind, String
     if !is_answered || report.is_none_or(|report| report.digest() != reading.digest) {
         return Some((Kind::Pending, "its agent has not answered yet".to_owned()));
     }
+    // Such an agent answers the request, but ignores the withdrawal. Delete this in 0.14.0.
+    if !management.clusters().get(id)?.withdrawals.is_empty() {
+        return Some((Kind::Stale, format!("roles wait for their removal, but {OLD_AGENT}")));
+    }
     None
 }
 

@@ -61,12 +61,19 @@ fn robots(view: &View<'_>) -> Vec<ClusterRobot> {
 /// The groups that users would get with their next login, according to their accounts.
 pub(super) struct KnownMembers<'a> {
     by_group: BTreeMap<&'a str, Vec<UserName>>,
+    /// The present address for each case-folded principal with which nobody signs in any more.
+    pub(super) moved: BTreeMap<String, &'a str>,
 }
 
 impl<'a> KnownMembers<'a> {
     pub(super) fn new(view: &View<'a>, filter: &RowFilter) -> KnownMembers<'a> {
         let accounts = view.search.scan(view.state.identity().sign_ins().accounts.iter());
-        KnownMembers::among(view, accounts, |principal| filter.admits_principal(principal))
+        let former = view.state.accounts().former_addresses();
+        let moved =
+            former.map(|(old, new)| (UserName::folded(UserName::of_address(old).principal()), new));
+        let known =
+            KnownMembers::among(view, accounts, |principal| filter.admits_principal(principal));
+        KnownMembers { moved: moved.collect(), ..known }
     }
 
     pub(super) fn of_user(view: &View<'a>, user: &str) -> KnownMembers<'a> {
@@ -100,7 +107,7 @@ impl<'a> KnownMembers<'a> {
                 }
             }
         }
-        KnownMembers { by_group }
+        KnownMembers { by_group, moved: BTreeMap::new() }
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = String> {

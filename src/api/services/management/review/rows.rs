@@ -18,6 +18,7 @@ use muster_state::management::policies::Policy;
 use muster_system::saturating_cast;
 use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::review::{MUSTER, ReviewFinding};
+use muster_views::shell::quote;
 use prost::Message as _;
 use prost_types::Timestamp;
 use tonic::Status;
@@ -347,6 +348,7 @@ impl<'a> ClusterAccess<'a> {
             // Judging all users of an export would cost more than the export.
             if !filter.principals.is_empty()
                 && entry.bound.is_some()
+                && row.remedy.is_empty()
                 && !Judge::new(self.view.state).meant(entry.principal).is_empty()
             {
                 ReviewFinding::UnusedName.add_to(&mut row);
@@ -414,9 +416,22 @@ impl<'a> ClusterAccess<'a> {
 
         if let Some(lock) = management.locks().of_address(&row.principal).next() {
             row.locked_at = lock.locked().to_proto();
-            if !row.role.is_empty() {
-                ReviewFinding::LockedUser.add_to(row);
-            }
+        }
+        if row.role.is_empty() || !row.through.is_empty() {
+            return;
+        }
+
+        let release = |row: &AccessRow| {
+            format!("muster user release {}", quote(UserName::without_prefix(&row.principal)))
+        };
+        if row.locked_at.is_some() {
+            ReviewFinding::LockedUser.add_to(row);
+            row.remedy = release(row);
+        } else if !self.known.moved.is_empty()
+            && let Some(present) = self.known.moved.get(&UserName::folded(&row.principal))
+        {
+            ReviewFinding::FormerAddress.add_to(row);
+            row.remedy = format!("{} --to {}", release(row), quote(present));
         }
     }
 

@@ -1,9 +1,13 @@
 //! Locking and unlocking a user.
 
-use muster_proto::v1::{GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest};
+use muster_proto::v1::{
+    DescribeLockRequest, DescribeUserRequest, GetAccessRequest, GetAccessResponse, LockUserRequest,
+    UnlockUserRequest,
+};
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::auth::user_name::UserName;
-use muster_views::enrollment::ended_tokens_text;
+use muster_views::enrollment::{ended_tokens_text, token_names};
+use muster_views::users::absence_text;
 use tonic::Status;
 
 use super::api;
@@ -14,7 +18,7 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::principals::known_addresses;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::count;
+use crate::console::text::{count, sentence};
 
 pub(super) const LOCK_PATH: &str = "/console/locks/lock";
 
@@ -70,10 +74,17 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
              remain.",
         );
 
+    let person = api(context).describe_user(DescribeUserRequest { user: user.to_owned() }).await;
+    let tokens = token_names(&person.map_or_default(|it| it.into_inner().enrollment_tokens));
+    if !tokens.is_empty() {
+        form = form.effect(&format!(
+            "The user's enrollment tokens are revoked: {tokens}. Tell whoever holds one."
+        ));
+    }
     if found.lock.is_some() {
         form = form.effect(
-            "The user is locked already. The clusters revoke the user's tokens again and confirm \
-             the lock.",
+            "The user is locked already, and the lock keeps its reason and author. The clusters revoke \
+             the user's tokens again and confirm the lock.",
         );
     } else if found.groups_seen_at.is_none() {
         form = form
@@ -109,15 +120,18 @@ pub(in crate::console) async fn unlock(context: &RequestContext) -> Outcome {
     let user = find_user(context).await?.principal;
     let address = UserName::address_in(&user).unwrap_or(&user);
     let command = muster("user unlock").argument(address);
-    Form::new(context, &format!("Unlock {address}"), command, &lock_url(&user))
+    let mut form = Form::new(context, &format!("Unlock {address}"), command, &lock_url(&user))
         .effect(
-            "The user can sign in again, and has the same roles as before. Revoked tokens stay \
-             revoked.",
-        )
-        .run_then("Unlock the user", PATH, async {
-            let done = api(context).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
-            let state = if done.get_ref().was_locked { "is unlocked" } else { "was not locked" };
-            Ok(format!("{address} {state}."))
-        })
-        .await
+            "The user can sign in again with the roles that remain. Revoked tokens stay revoked.",
+        );
+    let lock = api(context).describe_lock(DescribeLockRequest { user: user.clone() }).await;
+    if let Some(text) = absence_text(&lock.map_or_default(|it| it.into_inner().absent_from)) {
+        form = form.effect(&sentence(&text));
+    }
+    form.run_then("Unlock the user", PATH, async {
+        let done = api(context).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
+        let state = if done.get_ref().was_locked { "is unlocked" } else { "was not locked" };
+        Ok(format!("{address} {state}."))
+    })
+    .await
 }

@@ -242,13 +242,10 @@ async fn checklist(context: &RequestContext, user: &str) -> Result<Section, Stat
     let request = ListRemainingAccessRequest { user: user.to_owned() };
     let found = api(context).list_remaining_access(request).await?.into_inner();
 
-    let rows = found.items.into_iter().map(|item| Row {
-        name: item.description,
-        cells: vec![
-            Cell::text(if item.cluster.is_empty() { "Muster" } else { item.cluster.as_str() }),
-            Cell::Text(item.command),
-        ],
-    });
+    let rows = found
+        .items
+        .into_iter()
+        .map(|item| Row { name: item.description, cells: vec![Cell::Text(item.command)] });
     let note = if found.complete {
         NOT_LISTED.to_owned()
     } else {
@@ -256,7 +253,7 @@ async fn checklist(context: &RequestContext, user: &str) -> Result<Section, Stat
     };
     Ok(Section {
         title,
-        columns: vec![column("Access"), column("Run at"), column("Command")],
+        columns: vec![column("Access"), column("Command")],
         rows: rows.collect(),
         empty: format!("Muster knows of no remaining role or robot token. {note}"),
         summary: note,

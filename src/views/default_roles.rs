@@ -1,30 +1,32 @@
 //! The roles that pachd gives everybody who can sign in. With a central login, that is the whole company.
 
+use crate::shell::quote;
 use muster_pachyderm::auth_v2::{Resource, ResourceType};
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
-use muster_views::shell::quote;
+
+pub const DEFAULT_PROJECT: &str = "default";
 
 #[derive(Clone, Copy)]
-pub(super) struct DefaultRole {
-    pub(super) role: &'static str,
+pub struct DefaultRole {
+    pub role: &'static str,
     /// Empty for the whole cluster.
-    pub(super) project: &'static str,
+    pub project: &'static str,
 }
 
-pub(super) const DEFAULT_ROLES: [DefaultRole; 2] = [
+pub const DEFAULT_ROLES: [DefaultRole; 2] = [
     DefaultRole { role: "projectCreator", project: "" },
-    DefaultRole { role: "projectWriter", project: "default" },
+    DefaultRole { role: "projectWriter", project: DEFAULT_PROJECT },
 ];
 
 impl DefaultRole {
-    pub(super) fn resource(self) -> Resource {
+    pub fn resource(self) -> Resource {
         let kind =
             if self.project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
         Resource { r#type: kind.into(), name: self.project.to_owned() }
     }
 
     /// As the access report names it.
-    pub(super) fn resource_text(self) -> String {
+    pub fn resource_text(self) -> String {
         if self.project.is_empty() {
             "cluster".to_owned()
         } else {
@@ -33,7 +35,7 @@ impl DefaultRole {
     }
 
     /// The command for a policy that gives the role back to everybody.
-    pub(super) fn opening_command(self, cluster: &str) -> String {
+    pub fn opening_command(self, cluster: &str) -> String {
         let DefaultRole { role, project } = self;
         let name = format!("{cluster}-{role}").to_lowercase();
         let scope =

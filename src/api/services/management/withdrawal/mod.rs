@@ -1,0 +1,95 @@
+//! Takes roles away that no policy has granted: all those of an [address](address), or the [default
+//! roles](closing) of clusters. One log entry changes Muster itself, and tells the agents.
+
+mod address;
+mod closing;
+
+use muster_log::ApplyChanges;
+use muster_log::command::Kind;
+use muster_proto::v1::{
+    AccessRow, ListAccessRequest, Warning, WithdrawRolesRequest, WithdrawRolesResponse,
+};
+use muster_replica::Call;
+use muster_state::State;
+use tonic::Status;
+
+use super::configuration::write;
+use super::{ManagementService, View, review};
+use crate::dry_run::DryRun;
+use crate::{guards, repetition};
+
+const ROWS_MAX: usize = 5000;
+
+#[derive(Default)]
+struct Plan {
+    steps: Vec<Kind>,
+    warnings: Vec<Warning>,
+    response: WithdrawRolesResponse,
+}
+
+pub(super) async fn withdraw(
+    service: &ManagementService,
+    mut call: Call,
+    state: State,
+    request: WithdrawRolesRequest,
+) -> Result<WithdrawRolesResponse, Status> {
+    if let Some(response) = repetition::first_response(&mut call, &state, &request) {
+        return Ok(response);
+    }
+    let server = service.server;
+    let is_dry_run = request.dry_run;
+    let rehearse = move |run: &mut DryRun<'_>| {
+        let view = View { server, search: run.search, state: run.before, now: run.now };
+        let mut plan = match (&request.close, request.user.is_empty()) {
+            (None, false) => address::plan(&view, &request)?,
+            (Some(filter), true) if request.successor.is_empty() => closing::plan(&view, filter)?,
+            _ => return Err(Status::invalid_argument("give either user or close")),
+        };
+        for step in &plan.steps {
+            run.execute_kind(step.clone())?;
+        }
+
+        run.warnings.append(&mut plan.warnings);
+        let mut effects = run.effects();
+        effects.effects.extend(guards::effects(server, run));
+        plan.response.effects = Some(effects);
+        plan.response.rows.truncate(ROWS_MAX);
+        plan.response.lock = address::remaining_lock(run.before, &run.after, &plan.response.user);
+        Ok(plan)
+    };
+    let Plan { steps, response, .. } = service.admission.dry_run(&call, &state, rehearse).await?;
+    if is_dry_run || steps.is_empty() {
+        call.origin.set_plain_read();
+        return Ok(response);
+    }
+
+    // The state stores this response for a repeated request, so it must be small.
+    let response = WithdrawRolesResponse { rows: Vec::new(), effects: None, ..response };
+    let command = ApplyChanges {
+        steps: steps.into_iter().map(write::step).collect(),
+        ..ApplyChanges::default()
+    };
+    Box::pin(write::write(server, repetition::with_response(call, &response), &state, command))
+        .await?;
+    Ok(response)
+}
+
+/// The roles that are bound to the principal itself.
+fn own_rows(
+    view: &View<'_>,
+    mut request: ListAccessRequest,
+    is_own: impl Fn(&str) -> bool,
+) -> Result<Vec<AccessRow>, Status> {
+    let mut rows = Vec::new();
+    loop {
+        let page = review::list(view, &request)?;
+        let is_bound = |row: &AccessRow| {
+            is_own(&row.principal) && !row.role.is_empty() && row.through.is_empty()
+        };
+        rows.extend(page.rows.into_iter().filter(is_bound));
+        if page.next_page_token.is_empty() {
+            return Ok(rows);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
