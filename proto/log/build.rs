@@ -64,6 +64,7 @@ fn main() -> Result {
     let mut config = config(SECRET);
     config.bytes(["."]);
     config.message_attribute(".muster.log.v1.Protection", "#[derive(Eq)]");
+    config.message_attribute(".muster.log.v1.AccessFact", "#[derive(PartialOrd, Ord)]");
     // The boxes keep each command and each heartbeat in memory small.
     config.boxed(".muster.log.v1.IssueCode.session");
     config.boxed(".muster.log.v1.Command.planned_request");

@@ -4,7 +4,8 @@
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
-//! writing of renewals, and the search for problems of the fleet; on the leader, the end of policies.
+//! writing of renewals, and the search for problems of the fleet; on the leader, the end of policies
+//! and the history of access.
 //!
 //! After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
@@ -15,9 +16,11 @@ use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
+use muster_base::runtime::supervisor;
 use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
+use muster_state::level::Feature;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -29,6 +32,8 @@ use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
+/// What changes at Muster and back within this time is only in the audit log.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
 const FLEET_PROBLEMS_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
@@ -75,6 +80,10 @@ struct RemoveEnded;
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct FindFleetProblems;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct RecordHistory;
 
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
@@ -125,6 +134,13 @@ impl ReplicaActor for ManagementActor {
     const NAME: &'static str = "management";
 
     fn start_timers(&self, context: &mut Self::Context) {
+        self.server.management.every(
+            HISTORY_INTERVAL,
+            On::Leader,
+            RecordHistory,
+            self.server,
+            context,
+        );
         self.server.management.every(
             FLEET_PROBLEMS_INTERVAL,
             On::AllReplicas,
@@ -208,6 +224,29 @@ impl Handler<RemoveEnded> for ManagementActor {
             let call = own_call(Internal::AuthServer);
             if let Err(error) = server.proposer().execute(call, EndPolicies {}).await {
                 tracing::warn!(?ended, %error, "cannot remove expired policies, will retry");
+            }
+        })
+    }
+}
+
+impl Handler<RecordHistory> for ManagementActor {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: RecordHistory, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        Box::pin(async move {
+            let state = server.reader.local();
+            // Delete the condition in 0.14.0.
+            if !state.has(Feature::AccessHistory) {
+                return;
+            }
+            let now = server.now();
+            for command in supervisor::blocking(move || state.unrecorded_access_facts(now)).await {
+                if let Err(error) =
+                    server.proposer().execute(own_call(Internal::AuthServer), command).await
+                {
+                    return tracing::debug!(%error, "cannot record the history of access, will retry");
+                }
             }
         })
     }

@@ -33,6 +33,7 @@ struct OriginState {
     /// Created when it is first needed: heartbeats and most reads have no audit record.
     context: OnceLock<Context>,
     is_logged: AtomicBool,
+    target: OnceLock<String>,
     audited: Mutex<AuditedAccess>,
     /// Zero until the response comes from the log.
     response_index: AtomicU64,
@@ -125,6 +126,17 @@ impl CallOrigin {
     /// dry run, for example. Its success needs no record.
     pub fn set_plain_read(&self) {
         self.set_access(AuditedAccess::PlainRead);
+    }
+
+    /// The name in the request, for the record of a refusal that comes before the handler has read it.
+    pub fn set_target(&self, name: String) {
+        if let Some(entry) = &self.0 {
+            entry.target.get_or_init(|| name);
+        }
+    }
+
+    pub fn target(&self) -> Option<&str> {
+        self.0.as_ref()?.target.get().map(String::as_str)
     }
 
     fn set_access(&self, access: AuditedAccess) {

@@ -3,7 +3,7 @@
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
-use muster_log::{CommandReply, Rejection, reply};
+use muster_log::{CommandReply, Rejection, RoleChange, reply};
 
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
@@ -63,6 +63,11 @@ pub trait ReplicatedCommand: Into<Kind> + Send + 'static {
 
     /// Executes the command: first the checks, a blank line, then the changes, which cannot fail.
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<Self::Reply, Rejection>;
+
+    /// Who has gained and lost roles by an execution; none if the command is not about roles.
+    fn role_changes(&self, _before: &State, _after: &State) -> Option<Vec<RoleChange>> {
+        None
+    }
 
     /// Whether an execution changed anything except heartbeat times.
     fn has_effect(&self, _before: &State, _after: &State) -> bool {
@@ -174,6 +179,10 @@ macro_rules! commands {
             state: &State,
         ) -> Option<AuditedCommand> {
             match kind { $(Kind::$name(it) => audited(it, stringify!($name), is_internal, state),)* }
+        }
+
+        pub(super) fn role_changes(kind: &Kind, before: &State, after: &State) -> Option<Vec<RoleChange>> {
+            match kind { $(Kind::$name(it) => it.role_changes(before, after),)* }
         }
 
         pub(super) fn record_policy(

@@ -248,6 +248,10 @@ pub enum Feature {
     TokenOrigins,
     /// Locking a locked user leaves the lock's reason and author.
     WholeLocks,
+    /// The changes of who has access are kept.
+    AccessHistory,
+    /// An audit record says who has gained and lost roles, or that nothing has changed.
+    AuditedRoles,
 }
 
 impl Feature {
@@ -345,7 +349,9 @@ impl Feature {
             | Self::ClusterSignOuts
             | Self::RoleWithdrawals
             | Self::TokenOrigins
-            | Self::WholeLocks => 13,
+            | Self::WholeLocks
+            | Self::AccessHistory
+            | Self::AuditedRoles => 13,
         }
     }
 }
@@ -360,7 +366,7 @@ impl State {
     }
 
     /// Rejects a command while replicas without its feature may be in the group.
-    pub(crate) fn require(&self, feature: Feature) -> Result<(), Rejection> {
+    pub fn require(&self, feature: Feature) -> Result<(), Rejection> {
         if self.has(feature) {
             return Ok(());
         }

@@ -6,11 +6,11 @@
 //! The state consists of *subjects*. Each may use only those that precede it here:
 //!
 //! ```text
-//! rejection limits secret level owner texts names versions selector access rpcs
+//! rejection limits secret level owner texts names versions role_changes selector access rpcs
 //! license enterprise quarantine unknown_clusters auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
-//! registration idempotency restore carry_over changes clock_reset rehearsal comparison invariants
+//! access_facts registration idempotency restore carry_over changes clock_reset rehearsal comparison invariants
 //! ```
 //!
 //! A command belongs to the last subject that it needs. Rules that several commands share borrow
@@ -22,6 +22,7 @@
 //! releases. Today's rules can be read without the last one.
 
 pub mod access;
+mod access_facts;
 pub mod audit;
 pub mod auth;
 pub mod carry_over;
@@ -55,6 +56,7 @@ mod rehearsal;
 pub mod rejection;
 mod restart_lease;
 pub mod restore;
+mod role_changes;
 pub mod rpcs;
 pub mod secret;
 pub mod selector;
@@ -68,7 +70,9 @@ use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
-use muster_log::{AuditRecord, Command, LicenseState, Rejection, RejectionKind, Reply, reply};
+use muster_log::{
+    AuditRecord, Command, LicenseState, Rejection, RejectionKind, Reply, RoleChange, reply,
+};
 
 use self::audit::AuditLog;
 use self::audit::command_records::RecordPolicy;
@@ -183,13 +187,14 @@ impl State {
         self.delivery_handler().route_incidents();
 
         if let Some(event) = event {
-            let policy = match (before, &outcome, &command.kind) {
-                (Some(before), Ok(CommandOutcome::Executed(done)), Some(kind)) => {
-                    command::record_policy(kind, &before, self, done)
-                }
-                _ => RecordPolicy::Always,
+            let (policy, roles) = match (before, &outcome, &command.kind) {
+                (Some(before), Ok(CommandOutcome::Executed(done)), Some(kind)) => (
+                    command::record_policy(kind, &before, self, done),
+                    command::role_changes(kind, &before, self),
+                ),
+                _ => (RecordPolicy::Always, None),
             };
-            self.record_audit_event(at, event, policy, command, &outcome);
+            self.record_audit_event(at, event, (policy, roles), command, &outcome);
         }
         outcome.map(|(CommandOutcome::Executed(kind) | CommandOutcome::Repeated(kind))| kind)
     }
@@ -207,7 +212,7 @@ impl State {
         &mut self,
         at: AppliedEntry,
         event: AuditRecord,
-        policy: RecordPolicy,
+        (policy, roles): (RecordPolicy, Option<Vec<RoleChange>>),
         command: &Command,
         outcome: &Result<CommandOutcome, Rejection>,
     ) {
@@ -221,7 +226,7 @@ impl State {
                 self.audit.record_rejection(at, event, audit::TOTP_WRONG);
             }
             Ok(CommandOutcome::Executed(done)) if !audit::command_records::has_no_record(done) => {
-                self.audit.record_success(at, event, policy);
+                self.audit.record_roles(at, event, policy, roles);
             }
             // Already in the audit log.
             Ok(CommandOutcome::Executed(_) | CommandOutcome::Repeated(_)) => (),

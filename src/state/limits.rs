@@ -450,6 +450,20 @@ pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
+/// The compressed histories of access of all clusters, in equal shares. A change needs about 40 bytes.
+pub const HISTORIES_BYTES_MAX: usize = 64 << 20;
+pub const HISTORY_BYTES_MAX: usize = 4 << 20;
+/// Muster's own history has the groups of all users.
+pub const OWN_HISTORY_BYTES_MAX: usize = 16 << 20;
+/// Longer names are cut in the history, so that a block of changes fits into a record.
+pub const HISTORY_NAME_BYTES_MAX: usize = 320;
+pub const FACTS_PER_COMMAND_MAX: usize = 400;
+/// The times that the history lacks. Beyond that, the oldest two are joined.
+pub const UNRECORDED_TIMES_MAX: usize = 100;
+/// The changed roles in one audit record, so that a block of the longest records fits into a snapshot's record.
+pub const AUDIT_ROLES_BYTES_MAX: usize = 1900;
+/// The records of one command with many changed roles.
+pub const AUDIT_RECORDS_PER_COMMAND_MAX: usize = 32;
 /// The withdrawals of roles that wait for one agent. Beyond that the oldest is dropped, and the review shows
 /// its roles, so that a dead cluster blocks no offboarding.
 pub const WITHDRAWALS_MAX: usize = 500;

@@ -1,6 +1,7 @@
 //! The access report, as the command line and the console show it.
 
 use muster_proto::v1::{AccessGap, AccessGapKind, AccessRow, ListAccessResponse};
+use muster_system::saturating_cast;
 use muster_text::csv;
 
 use crate::fleet::rfc3339;
@@ -59,6 +60,7 @@ pub fn gap_name(gap: &AccessGap) -> &'static str {
         AccessGapKind::Stale => "stale",
         AccessGapKind::Pending => "pending",
         AccessGapKind::Partial => "partial",
+        AccessGapKind::Unrecorded => "unrecorded",
     }
 }
 
@@ -73,7 +75,21 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
     if *incomplete == 0 {
         return None;
     }
-    Some(format!("the report is incomplete for {incomplete} of {clusters} cluster(s)"))
+    // The history of Muster itself can have a gap, too.
+    let own = first.gaps.iter().filter(|gap| gap.cluster == MUSTER).count();
+    Some(match incomplete - saturating_cast::<u64>(own) {
+        0 => "the report is incomplete for Muster itself".to_owned(),
+        others => format!("the report is incomplete for {others} of {clusters} cluster(s)"),
+    })
+}
+
+/// What an answer about the past can and cannot know. None for an answer about the present.
+pub fn history_text(first: &ListAccessResponse) -> Option<String> {
+    first.history_starts_at.map(|start| format!(
+        "The history begins at {}. Times are as exact as the agents' readings, up to an hour, and a role that \
+         came and went between two readings is not shown.",
+        rfc3339(Some(start))
+    ))
 }
 
 /// Such as `policy admins, until TIME`, or `a direct grant, also policy admins`.
@@ -90,6 +106,9 @@ pub fn source_text(row: &AccessRow) -> String {
         row.findings.iter().filter(|it| [UNUSED_NAME, FORMER_ADDRESS].contains(&it.as_str()))
     {
         text.extend([", ", finding_text(name)]);
+    }
+    if !row.granted_by.is_empty() {
+        text.extend([" of ", &row.granted_by]);
     }
     if row.from_next_login {
         text.push_str(", from the next login");
@@ -130,6 +149,9 @@ pub fn csv_start(first: &ListAccessResponse) -> String {
         "findings",
         "ends",
         "from_next_login",
+        "held_from",
+        "held_until",
+        "granted_by",
     ]);
     if first.clusters == 0 {
         let findings = vec!["no cluster matches".to_owned()];
@@ -166,5 +188,8 @@ pub fn csv_line(row: &AccessRow) -> String {
         &row.findings.join(" "),
         &rfc3339(row.ends_at),
         if row.from_next_login { "true" } else { "" },
+        &rfc3339(row.held_from),
+        &rfc3339(row.held_until),
+        &row.granted_by,
     ])
 }

@@ -175,7 +175,8 @@ fn needed_record(
             None => (code_name(code), String::new()),
         },
     };
-    Some(call_record(origin, token, refusal, resource))
+    let target = origin.target().filter(|_| !refusal.is_empty() && !is_wrong_secret);
+    Some(call_record(origin, token, refusal, target.map_or(resource, str::to_owned)))
 }
 
 /// The record of a call. Changes and reads of secrets set the resource themselves.

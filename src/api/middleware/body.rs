@@ -13,8 +13,9 @@ use http_body_util::{BodyExt as _, Full};
 use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::retry;
 use muster_proto_support::single_message::{Content, ENCODING, Gzip, PREFIX_BYTES};
+use muster_replica::CallOrigin;
 use muster_state::limits::REQUEST_BYTES_MAX;
-use muster_state::rpcs::Rpc;
+use muster_state::rpcs::{AuditPolicy, Rpc};
 use muster_system::saturating_cast;
 use tokio::time::timeout;
 use tonic::Status;
@@ -51,6 +52,13 @@ impl Bodies {
         let content = timeout(self.server.config.request_timeout, receive(body, sender, held))
             .await
             .map_err(|_| Status::deadline_exceeded(late))??;
+        if rpc.audit == AuditPolicy::Always
+            && let Some(origin) = request.extensions().get::<CallOrigin>()
+            && let Some(target) = FieldLimits::of_api()
+                .target(rpc.path, content.get(PREFIX_BYTES..).unwrap_or_default())
+        {
+            origin.set_target(target);
+        }
         *request.body_mut() = Body::new(Full::new(content));
         request.headers_mut().remove(ENCODING);
         Ok(())

@@ -191,6 +191,31 @@ impl FieldLimits {
         self.check_message(*position, message, 0, &mut counts)
     }
 
+    /// The name of what the encoded request of the method `path` is about, for the record of its refusal.
+    pub(crate) fn target(&self, path: &str, message: &[u8]) -> Option<String> {
+        self.target_in(*self.requests.get(path)?, message, 0)
+    }
+
+    fn target_in(&self, position: usize, mut message: &[u8], depth: usize) -> Option<String> {
+        const NAMES: [&str; 9] =
+            ["name", "id", "ids", "user", "username", "principal", "robot", "cluster", "connector"];
+        let fields = self.messages.get(position)?;
+        while let Some((number, bytes)) = next_field(&mut message) {
+            let Some((field, bytes)) = fields.by_number.get(&number).zip(bytes) else { continue };
+            let found = match field.content {
+                Content::Text { .. } if NAMES.contains(&field.name.as_str()) => {
+                    str::from_utf8(bytes).ok().map(str::to_owned)
+                }
+                Content::Message(inner) if depth == 0 => self.target_in(inner, bytes, 1),
+                Content::Text { .. } | Content::Message(_) | Content::Number => None,
+            };
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
+
     fn check_message(
         &self,
         position: usize,

@@ -2,8 +2,8 @@
 
 use muster_log as log;
 use muster_proto::v1::{
-    AuditAnchor, AuditGaps, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
-    ListAuditRequest, ListAuditResponse, audit_server,
+    AuditAnchor, AuditGaps, AuditOutcome, AuditRecord, AuditRoleChange, AuditRoleChanges,
+    ExportAuditRequest, ExportAuditResponse, ListAuditRequest, ListAuditResponse, audit_server,
 };
 use muster_state::State;
 use muster_state::audit::AuditLog;
@@ -125,6 +125,8 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
         }
     };
     let is_hidden = request.hide_reads && record.refusal.is_empty() && is_read(&record.rpc);
+    let changes = record.roles.iter().flat_map(|roles| &roles.changes);
+    let mut holders = changes.flat_map(|change| &change.principals);
     is_outcome
         && !is_hidden
         && (request.principal.is_empty()
@@ -132,7 +134,8 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
             || (request.match_parts && has(&record.principal, &request.principal)))
         && (request.request_id.is_empty() || record.request_id == request.request_id)
         && (request.rpc.is_empty() || matches_method(&record.rpc, &request.rpc.to_lowercase()))
-        && has(&record.resource, &request.resource)
+        && (has(&record.resource, &request.resource)
+            || holders.any(|it| has(it, &request.resource)))
         && !request.until.as_ref().is_some_and(|until| record.time().is_after(until))
 }
 
@@ -153,6 +156,16 @@ fn audit_record(record: &log::AuditRecord) -> AuditRecord {
         request_id: record.request_id.clone(),
         count: record.count,
         hash: record.hash.to_vec(),
+        has_no_effect: record.has_no_effect,
+        roles: record.roles.clone().map(|roles| {
+            let change = |log::RoleChange { is_gain, roles, principals, place }| AuditRoleChange {
+                is_gain,
+                roles,
+                principals,
+                place,
+            };
+            AuditRoleChanges { changes: roles.changes.into_iter().map(change).collect() }
+        }),
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod withdrawal;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::{
     BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest, GetAccessResponse,
     GetOwnAccessRequest, GetOwnAccessResponse, LeftoverRole, ListAccessRequest,
@@ -20,6 +21,8 @@ use serde::Serialize;
 
 use self::review::ReviewFormat;
 use crate::arguments::listing::Headers;
+use crate::arguments::literal;
+use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::cluster::filter::{Filter, Selection};
@@ -41,7 +44,7 @@ use crate::user::locks::{LockJson, lock_json};
 pub(crate) enum Access {
     /// Print who has which role in which cluster, and why.
     ///
-    /// The table shows a group as one row, unless its role has a finding. JSON and CSV have all members.
+    /// The table shows a group as one row, unless its role has a finding or you add `--members`. JSON and CSV have all members.
     /// The exit code is 7 if the report lacks a cluster or is outdated for one.
     List(Box<Query>),
     /// Print the roles of one user, group or robot, and why it has them.
@@ -93,6 +96,24 @@ pub(crate) struct Query {
     /// robots with a token that never expires.
     #[arg(long)]
     findings: bool,
+    /// Only the roles that apply to this project: on it, on its repos, and on its cluster.
+    #[arg(long, value_name = "NAME", value_parser = literal::one_name)]
+    project: Option<String>,
+    /// Only the roles that apply to this repo: on it, on its project, and on its cluster.
+    #[arg(long, value_name = "[PROJECT/]NAME", value_parser = literal::one_name)]
+    repo: Option<String>,
+    /// Show the members of groups in the table too.
+    #[arg(long)]
+    members: bool,
+    /// The roles at this time, such as `2030-03-15T12:00:00Z` or `30d`.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["since", "until"])]
+    at: Option<TimeInput>,
+    /// The roles that held at some time since this one.
+    #[arg(long, value_name = "TIME")]
+    since: Option<TimeInput>,
+    /// The roles that held at some time until this one.
+    #[arg(long, value_name = "TIME")]
+    until: Option<TimeInput>,
     /// Request fresh data from the agents first. Otherwise a report can be an hour old.
     #[arg(long)]
     refresh: bool,
@@ -159,8 +180,17 @@ impl Query {
         has_name || has_filter || self.refresh || self.wants_rows()
     }
 
+    fn is_about_past(&self) -> bool {
+        self.at.or(self.since).or(self.until).is_some()
+    }
+
     fn wants_rows(&self) -> bool {
-        self.headers.no_headers || [ReviewFormat::Csv, ReviewFormat::Name].contains(&self.output)
+        let is_about_resource = self.project.is_some() || self.repo.is_some();
+        is_about_resource
+            || self.members
+            || self.is_about_past()
+            || self.headers.no_headers
+            || [ReviewFormat::Csv, ReviewFormat::Name].contains(&self.output)
     }
 
     async fn run(mut self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
@@ -173,13 +203,20 @@ impl Query {
             output::write_stderr_line("note: the filter leaves out the roles at Muster itself");
         }
 
+        let period = past_period(self.at.or(self.since), self.until, &invocation.environment);
         let request = ListAccessRequest {
+            since: period.start,
+            until: if self.at.is_some() { period.start } else { period.end },
+            project: self.project.unwrap_or_default(),
+            repo: self.repo.unwrap_or_default(),
             filter,
             with_muster,
             principals: Vec::from_iter(self.principal.clone()),
             roles: self.role,
             findings_only: self.findings,
-            collapse_groups: self.output == ReviewFormat::Table,
+            collapse_groups: !self.members
+                && (self.output == ReviewFormat::Table
+                    || (self.principal.is_some() && !wants_rows)),
             ..ListAccessRequest::default()
         };
 
@@ -221,7 +258,9 @@ impl Query {
 
         let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
         let is_selected = self.selection.needs_details() || !self.selection.prefix.is_empty();
-        let has_ids_to_check = self.principal.is_none() && !self.cluster.is_empty();
+        // The past also has deleted clusters.
+        let has_ids_to_check =
+            self.principal.is_none() && !self.cluster.is_empty() && !self.is_about_past();
         if !is_selected && !has_ids_to_check {
             return Ok(filter);
         }

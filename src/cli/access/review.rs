@@ -10,7 +10,8 @@ use muster_proto::v1::{
 };
 use muster_text::escape::escape_line;
 use muster_views::review::{
-    csv_line, csv_start, gap_name, incomplete_text, is_complete, source_text, token_expiry,
+    csv_line, csv_start, gap_name, history_text, incomplete_text, is_complete, source_text,
+    token_expiry,
 };
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -21,7 +22,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::cluster::fleet_failure;
 use crate::format::go_format::time_json;
-use crate::format::relative_time::ago;
+use crate::format::relative_time::{ago, whole_seconds};
 use crate::format::table::Table;
 use crate::output::{self, Exit, Failure};
 
@@ -103,6 +104,12 @@ pub(super) async fn print(
         output::write_stderr_line(&format!("warning: {}", escape_line(warning)));
     }
 
+    if format != ReviewFormat::Table
+        && let Some(text) = history_text(&page)
+    {
+        output::write_stderr_line(&format!("note: {text}"));
+    }
+
     let first = ListAccessResponse { rows: Vec::new(), ..page.clone() };
     let mut text = match format {
         ReviewFormat::Table | ReviewFormat::Name => String::new(),
@@ -143,7 +150,14 @@ pub(super) async fn print(
         ReviewFormat::Json => "\n  ]\n}\n".to_owned(),
         ReviewFormat::Csv => String::new(),
     })?;
-    require_complete(&first)
+    require_complete(&first)?;
+    // An empty answer about a mistyped project would look like good news.
+    if !first.warnings.is_empty() && (!request.project.is_empty() || !request.repo.is_empty()) {
+        return Err(
+            Failure::new("the report may lack what you have asked for").exit(Exit::Degraded)
+        );
+    }
+    Ok(())
 }
 
 fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
@@ -178,7 +192,7 @@ fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
             remedies.into_iter().map(|it| format!("  {}", escape_line(it))),
         ));
     }
-    if let Some(age) = age_text(first) {
+    if let Some(age) = age_text(first).or_else(|| history_text(first)) {
         text.extend(["\n", &age, "\n"]);
     }
     text
@@ -201,6 +215,7 @@ fn table<'a>(rows: &'a [AccessRow], now: Option<&Timestamp>) -> Table<&'a Access
         let expiry = token_expiry(row);
         (!expiry.is_empty()).then(|| format!("tokens expire: {expiry}"))
     };
+    let is_past = rows.iter().any(|row| row.held_from.is_some());
     Table::of(rows)
         .column("PRINCIPAL", |it| &it.principal)
         .column("ROLE", |it| &it.role)
@@ -208,7 +223,11 @@ fn table<'a>(rows: &'a [AccessRow], now: Option<&Timestamp>) -> Table<&'a Access
         .column("ON", |it| &it.resource)
         .column("THROUGH", |it| &it.through)
         .column("GIVEN BY", source_text)
-        .column("LAST LOGIN", |it| ago(it.last_login_at.as_ref(), now))
+        .optional("FROM", |it| is_past.then(|| whole_seconds(it.held_from.as_ref())))
+        .optional("UNTIL", |it| {
+            is_past.then(|| it.held_until.map_or("now".to_owned(), |end| whole_seconds(Some(&end))))
+        })
+        .optional("LAST LOGIN", |it| (!is_past).then(|| ago(it.last_login_at.as_ref(), now)))
         .optional("STATE", state)
         .column("FINDINGS", |it| it.findings.join(", "))
 }
@@ -230,6 +249,9 @@ struct RowJson<'a> {
     tokens_expire_at: Option<String>,
     findings: &'a [String],
     remedy: &'a str,
+    held_from: Option<String>,
+    held_until: Option<String>,
+    granted_by: &'a str,
 }
 
 fn row_json(row: &AccessRow) -> RowJson<'_> {
@@ -249,6 +271,9 @@ fn row_json(row: &AccessRow) -> RowJson<'_> {
         tokens_expire_at: time_json(row.tokens_expire_at.as_ref()),
         findings: &row.findings,
         remedy: &row.remedy,
+        held_from: time_json(row.held_from.as_ref()),
+        held_until: time_json(row.held_until.as_ref()),
+        granted_by: &row.granted_by,
     }
 }
 
@@ -273,6 +298,7 @@ fn json_start(first: &ListAccessResponse) -> String {
         ("clusters", output::to_json(first.clusters)),
         ("complete", output::to_json(is_complete(first))),
         ("oldest_read_at", output::to_json(time_json(first.oldest_read_at.as_ref()))),
+        ("history_starts_at", output::to_json(time_json(first.history_starts_at.as_ref()))),
         ("gaps", output::to_json(gaps_json(first))),
     ];
     let lines = fields.map(|(name, value)| format!("  \"{name}\": {value},\n"));

@@ -1,7 +1,9 @@
 //! Streams all audit records of a server in order.
 
 use muster_log as log;
-use muster_proto::v1::{AuditAnchor, AuditRecord, ExportAuditRequest, ExportAuditResponse};
+use muster_proto::v1::{
+    AuditAnchor, AuditRecord, AuditRoleChange, ExportAuditRequest, ExportAuditResponse,
+};
 use muster_replica::audit::AuditLine;
 use muster_state::audit::chain::ChainLink;
 use muster_state::secret::Digest;
@@ -93,6 +95,16 @@ fn to_log_record(record: &AuditRecord) -> log::AuditRecord {
         request_id: record.request_id.clone(),
         count: record.count,
         hash: record.hash.clone().into(),
+        has_no_effect: record.has_no_effect,
+        roles: record.roles.clone().map(|roles| {
+            let change = |AuditRoleChange { is_gain, roles, principals, place }| log::RoleChange {
+                is_gain,
+                roles,
+                principals,
+                place,
+            };
+            log::RoleChanges { changes: roles.changes.into_iter().map(change).collect() }
+        }),
         ..log::AuditRecord::default()
     }
 }

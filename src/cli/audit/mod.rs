@@ -11,7 +11,7 @@ use muster_proto::v1::{
 };
 use muster_replica::audit::AuditLine;
 use muster_state::audit::ANONYMOUS;
-use muster_views::audit::{csv_header, csv_line, gap_of_list};
+use muster_views::audit::{change_text, csv_header, csv_line, gap_of_list};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use serde::Serialize;
@@ -256,7 +256,8 @@ fn format_records(records: &[AuditRecord], total: u64) -> String {
             let outcome = if it.refusal.is_empty() { "ok" } else { &it.refusal };
             if it.count > 1 { format!("{outcome} x{}", it.count) } else { outcome.to_owned() }
         })
-        .column("RESOURCE", |it| &it.resource);
+        .column("RESOURCE", |it| &it.resource)
+        .optional("CHANGE", |it| change_text(it));
     format!("{}{} of {total} records\n", table.text(), records.len())
 }
 
@@ -282,7 +283,17 @@ struct RecordJson<'a> {
     refusal: &'a str,
     request_id: &'a str,
     count: u64,
+    has_no_effect: bool,
+    role_changes: Vec<RoleChangeJson<'a>>,
     hash: String,
+}
+
+#[derive(Serialize)]
+struct RoleChangeJson<'a> {
+    is_gain: bool,
+    roles: &'a [String],
+    principals: &'a [String],
+    place: &'a str,
 }
 
 fn records_json<'a>(records: &'a [AuditRecord], response: &ListAuditResponse) -> RecordsJson<'a> {
@@ -298,6 +309,18 @@ fn records_json<'a>(records: &'a [AuditRecord], response: &ListAuditResponse) ->
         refusal: &it.refusal,
         request_id: &it.request_id,
         count: it.count,
+        has_no_effect: it.has_no_effect,
+        role_changes: it
+            .roles
+            .iter()
+            .flat_map(|roles| &roles.changes)
+            .map(|it| RoleChangeJson {
+                is_gain: it.is_gain,
+                roles: &it.roles,
+                principals: &it.principals,
+                place: &it.place,
+            })
+            .collect(),
         hash: hex::encode(&it.hash),
     });
     let next = (response.next_page_token > 0).then_some(response.next_page_token);
@@ -343,9 +366,9 @@ mod tests {
             ..record(12)
         };
         expect![[r#"
-            SEQUENCE  TIME                  PRINCIPAL  PEER           RPC                         OUTCOME           RESOURCE
-            11        2021-05-21T18:37:36Z  robot:ci   10.0.0.1:4711  /license_v2.API/AddCluster  ok                cluster:payroll
-            12        2021-05-21T18:37:36Z  anonymous  10.0.0.1:4711  /license_v2.API/AddCluster  TOKEN_UNKNOWN x7  -
+            SEQUENCE  TIME                  PRINCIPAL  PEER           RPC                         OUTCOME           RESOURCE         CHANGE
+            11        2021-05-21T18:37:36Z  robot:ci   10.0.0.1:4711  /license_v2.API/AddCluster  ok                cluster:payroll  -
+            12        2021-05-21T18:37:36Z  anonymous  10.0.0.1:4711  /license_v2.API/AddCluster  TOKEN_UNKNOWN x7  -                -
             2 of 40 records
         "#]].assert_eq(&format_records(&[record(11), refused], 40));
     }

@@ -6,10 +6,12 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster_base::runtime::clock;
+use muster_log::AuditRecord;
 use muster_proto::v1::ExportAuditRequest;
 use muster_replica::audit;
 use muster_replica::audit::AuditLine;
-use muster_state::audit::chain::ChainLink;
+use muster_state::audit::chain::{ChainLink, is_restore_between};
 use muster_state::secret::Digest;
 use serde::Serialize;
 
@@ -33,6 +35,16 @@ pub(crate) struct Verify {
 /// The hash of a record, known from an earlier verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Expected(ChainLink);
+
+/// What a verification has found on its way.
+#[derive(Default)]
+struct Seen {
+    /// The records with the expected numbers.
+    links: Vec<ChainLink>,
+    /// The first record after each restore.
+    restores: Vec<AuditRecord>,
+    last_index: Option<u64>,
+}
 
 impl Expected {
     /// Whether the chain starts after this record.
@@ -76,18 +88,24 @@ impl Verify {
         })?;
         // The file is read a second time for `--expect`, because it may be too large for the
         // memory.
-        let found = audit::verify(BufReader::new(&file))
-            .map_err(|error| Failure::new(&what).caused_by(&error).exit(Exit::Damaged))?;
-        let mut seen = Vec::new();
+        let found = audit::verify(BufReader::new(&file)).map_err(|error| match error {
+            audit::VerifyError::Restored { .. } => {
+                Failure::new(format!("{} continues across a restore", path.display()))
+                    .caused_by(&error)
+                    .hint("the lines before it are intact: verify the rest as a file of its own")
+                    .exit(Exit::Degraded)
+            }
+            _ => Failure::new(&what).caused_by(&error).exit(Exit::Damaged),
+        })?;
+        let mut seen = Seen::default();
         if !self.expect.is_empty() {
             let file = File::open(path).map_err(|error| Failure::new(&what).caused_by(&error))?;
             let lines = BufReader::new(file).lines().map_while(Result::ok);
-            let links = lines
-                .filter_map(|line| AuditLine::read(&line).ok())
-                .map(|it| ChainLink::of(&it.record));
-            seen = links.filter(|link| self.is_expected(link.sequence)).collect();
+            for line in lines.filter_map(|line| AuditLine::read(&line).ok()) {
+                self.note(&mut seen, &line.record);
+            }
         }
-        seen.push(found.anchor);
+        seen.links.push(found.anchor);
         self.check_expected(&what, &found, &seen)?;
         Ok(found)
     }
@@ -101,7 +119,7 @@ impl Verify {
         let mut export = ExportStream::start(&server, ExportAuditRequest::default()).await?;
         let mut found =
             audit::VerifiedChain { anchor: export.last, last: export.last, ..<_>::default() };
-        let mut seen = vec![export.last];
+        let mut seen = Seen { links: vec![export.last], ..Seen::default() };
         while let Some(lines) = export.next(&server).await? {
             for line in lines {
                 found.last = found
@@ -109,33 +127,45 @@ impl Verify {
                     .verify_next(&line.record)
                     .map_err(|error| Failure::new(&what).caused_by(&error).exit(Exit::Damaged))?;
                 found.records += 1;
-                if self.is_expected(found.last.sequence) {
-                    seen.push(found.last);
-                }
+                self.note(&mut seen, &line.record);
             }
         }
         self.check_expected(&what, &found, &seen)?;
         Ok(found)
     }
 
-    fn is_expected(&self, sequence: u64) -> bool {
-        self.expect.iter().any(|expected| expected.0.sequence == sequence)
+    fn note(&self, seen: &mut Seen, record: &AuditRecord) {
+        if self.expect.iter().any(|expected| expected.0.sequence == record.sequence) {
+            seen.links.push(ChainLink::of(record));
+        }
+        let earlier = seen.last_index.replace(record.index);
+        if earlier.is_some_and(|earlier| is_restore_between(earlier, record.index)) {
+            seen.restores.push(record.clone());
+        }
     }
 
     fn check_expected(
         &self,
         what: &str,
         chain: &audit::VerifiedChain,
-        seen: &[ChainLink],
+        seen: &Seen,
     ) -> Result<(), Failure> {
         for Expected(expected) in self.expect.iter().filter(|it| !it.precedes(chain)) {
             let sequence = expected.sequence;
-            let text = match seen.iter().find(|link| link.sequence == sequence) {
+            let text = match seen.links.iter().find(|link| link.sequence == sequence) {
                 Some(link) if link == expected => continue,
                 Some(link) => format!("record {sequence} has the hash {}", hex::encode(link.hash)),
                 None => format!("record {sequence} is missing"),
             };
-            return Err(Failure::new(what).cause(text).exit(Exit::Damaged));
+            let Some(restore) = seen.restores.iter().rfind(|first| first.sequence <= sequence)
+            else {
+                return Err(Failure::new(what).cause(text).exit(Exit::Damaged));
+            };
+            let (first, time) = (restore.sequence, clock::rfc3339(restore.time_us));
+            return Err(Failure::new(format!("the log was restored before {time}, and has other records from {first} on"))
+                .cause(text)
+                .hint("if you noted the record before that restore, this explains it; otherwise the log was modified")
+                .exit(Exit::Degraded));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! `muster audit verify`.
 
 use muster_base::runtime::clock;
-use muster_log::AuditRecord;
+use muster_log::{AuditRecord, RoleChange, RoleChanges};
 use muster_state::secret::Digest;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -48,8 +48,33 @@ struct JsonRecord {
     refusal: String,
     request_id: String,
     count: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_no_effect: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    role_changes: Option<Vec<JsonRoleChange>>,
     previous: String,
     hash: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct JsonRoleChange {
+    is_gain: bool,
+    roles: Vec<String>,
+    principals: Vec<String>,
+    place: String,
+}
+
+impl From<RoleChange> for JsonRoleChange {
+    fn from(RoleChange { is_gain, roles, principals, place }: RoleChange) -> JsonRoleChange {
+        JsonRoleChange { is_gain, roles, principals, place }
+    }
+}
+
+impl From<JsonRoleChange> for RoleChange {
+    fn from(JsonRoleChange { is_gain, roles, principals, place }: JsonRoleChange) -> RoleChange {
+        RoleChange { is_gain, roles, principals, place }
+    }
 }
 
 impl AuditLine {
@@ -69,6 +94,11 @@ impl AuditLine {
             refusal: record.refusal.clone(),
             request_id: record.request_id.clone(),
             count: record.count,
+            has_no_effect: record.has_no_effect,
+            role_changes: record
+                .roles
+                .clone()
+                .map(|it| it.changes.into_iter().map(Into::into).collect()),
             previous: self.previous.map_or_default(hex::encode),
             hash: hex::encode(&record.hash),
         };
@@ -115,6 +145,10 @@ impl AuditLine {
                 refusal: fields.refusal,
                 request_id: fields.request_id,
                 count: fields.count,
+                has_no_effect: fields.has_no_effect,
+                roles: fields
+                    .role_changes
+                    .map(|all| RoleChanges { changes: all.into_iter().map(Into::into).collect() }),
                 ..AuditRecord::default()
             },
         };

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, Read as _};
 
-use muster_state::audit::chain::{ChainError, ChainLink};
+use muster_state::audit::chain::{ChainError, ChainLink, is_restore_between};
 
 use super::line::{AuditLine, AuditLineError};
 
@@ -37,6 +37,10 @@ pub enum VerifyError {
     /// The record states another predecessor than the previous record.
     #[error("line {line}: record {sequence} does not follow the previous record in the hash chain")]
     Previous { line: u64, sequence: u64 },
+    #[error(
+        "line {line}: record {sequence} is from after a restore, which has used its number again"
+    )]
+    Restored { line: u64, sequence: u64 },
 }
 
 /// Far more than the longest record has, even if all its characters are escaped.
@@ -45,6 +49,7 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Verifies a file of audit records up to the first invalid line.
 pub fn verify(mut file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
     let mut found = VerifiedChain::default();
+    let mut last_index = 0;
     for number in 1.. {
         let mut text = String::new();
         match file.by_ref().take(LINE_BYTES_MAX).read_line(&mut text)? {
@@ -80,7 +85,11 @@ pub fn verify(mut file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
             found.anchor = ChainLink { sequence: before, hash };
             found.last = found.anchor;
         }
+        let earlier_index = std::mem::replace(&mut last_index, line.record.index);
         if previous != found.last.hash {
+            if found.records > 0 && is_restore_between(earlier_index, last_index) {
+                return Err(VerifyError::Restored { line: number, sequence });
+            }
             return Err(VerifyError::Previous { line: number, sequence });
         }
         found.last = found

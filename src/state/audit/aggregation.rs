@@ -45,6 +45,7 @@ pub(super) struct CallCount {
     pub(super) resource: String,
     pub(super) request_id: String,
     class: AuditClass,
+    has_no_effect: bool,
 }
 
 /// Which new kinds of a principal are still within the limits.
@@ -98,6 +99,7 @@ impl CallCount {
     fn add(&mut self, event: AuditRecord) {
         let is_same_class = self.count == 0 || self.class == event.class();
         self.class = if is_same_class { event.class() } else { AuditClass::Unspecified };
+        self.has_no_effect = event.has_no_effect && (self.count == 0 || self.has_no_effect);
         self.count = self.count.saturating_add(event.count);
         self.peer = event.peer;
         self.resource = event.resource;
@@ -183,6 +185,7 @@ impl AggregationWindow {
                 refusal: key.refusal,
                 request_id: calls.request_id,
                 class: calls.class.into(),
+                has_no_effect: calls.has_no_effect,
                 count: calls.count,
                 ..AuditRecord::default()
             })
@@ -208,6 +211,7 @@ impl AggregationWindow {
             request_id: calls.request_id.clone(),
             about: key.resource.clone(),
             class: calls.class.into(),
+            has_no_effect: calls.has_no_effect,
         };
         self.counts.iter().map(record).collect()
     }
@@ -228,6 +232,7 @@ impl AggregationWindow {
                 resource: it.resource,
                 request_id: it.request_id,
                 class,
+                has_no_effect: it.has_no_effect,
             };
             (key, calls)
         });

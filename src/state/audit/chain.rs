@@ -5,6 +5,10 @@
 //! (microseconds since the Unix epoch) and index, each as eight bytes, big-endian; principal, peer,
 //! rpc, resource, refusal and request ID, each as its length in bytes (eight bytes, big-endian) and
 //! its UTF-8; and the count as eight bytes, big-endian.
+//!
+//! A record without an effect continues with the byte 1. One with roles continues with the byte 2, and for each
+//! change with the byte 1 for a gain or 0 for a loss, and with three lists: the roles, the principals, and the
+//! place alone. A list is the number of its texts, as eight bytes, and the texts as above.
 
 use muster_log::AuditRecord;
 use muster_system::saturating_cast;
@@ -83,10 +87,39 @@ pub fn hash(previous: &Digest, record: &AuditRecord) -> Digest {
         hash.update(number.to_be_bytes());
     }
     for text in texts {
-        hash.update(saturating_cast::<u64>(text.len()).to_be_bytes());
-        hash.update(text);
+        add_text(&mut hash, text);
     }
-    hash.chain_update(count.to_be_bytes()).finalize().into()
+    hash.update(count.to_be_bytes());
+
+    if record.has_no_effect {
+        hash.update([1]);
+    }
+    if let Some(roles) = &record.roles {
+        hash.update([2]);
+        for change in &roles.changes {
+            hash.update([u8::from(change.is_gain)]);
+            for list in [
+                change.roles.as_slice(),
+                change.principals.as_slice(),
+                std::slice::from_ref(&change.place),
+            ] {
+                hash.update(saturating_cast::<u64>(list.len()).to_be_bytes());
+                list.iter().for_each(|text| add_text(&mut hash, text));
+            }
+        }
+    }
+    hash.finalize().into()
+}
+
+fn add_text(hash: &mut Sha256, text: &str) {
+    hash.update(saturating_cast::<u64>(text.len()).to_be_bytes());
+    hash.update(text);
+}
+
+/// Whether a restore lies between two consecutive records, because it makes the log index jump.
+pub fn is_restore_between(earlier_index: u64, later_index: u64) -> bool {
+    const JUMP_MIN: u64 = 1 << 34;
+    later_index.saturating_sub(earlier_index) >= JUMP_MIN
 }
 
 #[cfg(test)]
@@ -121,7 +154,9 @@ mod tests {
     #[test]
     fn hash_covers_all_fields_and_the_previous_hash() {
         let plain = hash(&[0; 32], &record());
-        let changes: [fn(&mut AuditRecord); 10] = [
+        let changes: [fn(&mut AuditRecord); 12] = [
+            |it| it.has_no_effect = true,
+            |it| it.roles = Some(muster_log::RoleChanges::default()),
             |it| it.sequence = 9,
             |it| it.time_us = 9,
             |it| it.index = 9,

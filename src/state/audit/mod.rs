@@ -25,7 +25,8 @@ use std::time::Duration;
 use imbl::OrdMap;
 use muster_log::caller::Who;
 use muster_log::{
-    AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind, ServedCall,
+    AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
+    RoleChange, ServedCall,
 };
 use muster_system::saturating_cast;
 
@@ -44,7 +45,7 @@ use crate::earlier_levels::audit::policy_of_call_at_level_6;
 use crate::level::{AppliedEntry, Feature};
 use crate::secret::Digest;
 use crate::time::LogTime;
-use crate::{State, limits, owner, rejection, texts};
+use crate::{State, limits, owner, rejection, role_changes, texts};
 
 /// Principal of a caller without a known token.
 pub const ANONYMOUS: &str = "anonymous";
@@ -215,6 +216,9 @@ impl AuditLog {
             event.set_class(stated_class(&event.rpc, policy));
         }
 
+        event.has_no_effect =
+            policy == RecordPolicy::WithoutEffect && at.has(Feature::AuditedRoles);
+
         let is_counted = match policy {
             RecordPolicy::Always => false,
             RecordPolicy::Limited => {
@@ -231,6 +235,34 @@ impl AuditLog {
             RecordPolicy::WithoutEffect => true,
         };
         if is_counted { self.aggregate(at, event) } else { self.append(at, event) }
+    }
+
+    /// As `record_success`, for a command that can change roles.
+    pub(crate) fn record_roles(
+        &mut self,
+        at: AppliedEntry,
+        event: AuditRecord,
+        policy: RecordPolicy,
+        changes: Option<Vec<RoleChange>>,
+    ) {
+        let Some(changes) =
+            changes.filter(|_| at.has(Feature::AuditedRoles) && policy == RecordPolicy::Always)
+        else {
+            return self.record_success(at, event, policy);
+        };
+        for roles in role_changes::for_records(changes) {
+            self.record_success(at, AuditRecord { roles: Some(roles), ..event.clone() }, policy);
+        }
+    }
+
+    /// The record that the log entry with this index has written first, if the chain still has it.
+    pub fn of_entry(&self, index: u64) -> Option<Arc<AuditRecord>> {
+        let (mut low, mut high) = (self.anchor.sequence + 1, self.last().sequence + 1);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.get(middle)?.index < index { low = middle + 1 } else { high = middle }
+        }
+        self.get(low).filter(|record| record.index == index)
     }
 
     pub(super) fn record_rejection(&mut self, at: AppliedEntry, event: AuditRecord, refusal: &str) {

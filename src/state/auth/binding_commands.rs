@@ -1,6 +1,7 @@
 //! The commands that create and change role bindings.
 
 use muster_hooks::mutant;
+use muster_log::RoleChange;
 use muster_log::{CreateRoleBinding, ModifyRoleBinding, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 
@@ -9,6 +10,7 @@ use super::principal::{self, Principal};
 use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
+use crate::role_changes::{Grant, difference};
 use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for ModifyRoleBinding {
@@ -36,6 +38,28 @@ impl ReplicatedCommand for ModifyRoleBinding {
             state.auth.bindings.get(&resource)?.get(self.principal.as_str()).cloned()
         };
         roles(before) != roles(after)
+    }
+
+    fn role_changes(&self, before: &State, after: &State) -> Option<Vec<RoleChange>> {
+        let resource = Resource::from_proto(self.resource.as_ref()?).ok()?;
+        let place = if resource == Resource::Cluster {
+            "at Muster".to_owned()
+        } else {
+            format!("on {} at Muster", bindings::describe(self.resource.as_ref()))
+        };
+        let [old, new] = [before, after].map(|state| {
+            let bound =
+                state.auth.bindings.get(&resource).and_then(|it| it.get(self.principal.as_str()));
+            let roles = bound.into_iter().flat_map(|roles| roles.iter());
+            roles
+                .map(|role| Grant {
+                    place: place.clone(),
+                    principal: self.principal.clone(),
+                    role: role.name.to_owned(),
+                })
+                .collect()
+        });
+        Some(difference(&old, &new))
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {

@@ -1,8 +1,7 @@
 //! Stores who has access to each cluster, as its agent has read that from pachd.
 //!
 //! A report arrives in *parts*, so that no entry of the log is large. The last part replaces the
-//! previous report. The parts stay encoded, because no rule reads them and that form is the
-//! smallest.
+//! previous report. The parts stay encoded, because that form is the smallest.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -21,7 +20,7 @@ use super::Agents;
 use super::access_index::AccessIndex;
 use super::access_views::{MemberView, Members, Outline};
 use crate::access::AccessRule;
-use crate::auth::principal::Principal;
+use crate::auth::principal::{GROUP_PREFIX, Principal};
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
@@ -46,6 +45,8 @@ pub struct AccessReport {
     /// The sorted hashes of the members' names, derived and shared like the index. It is much smaller,
     /// because each change of a user's groups needs it for all clusters.
     member_hashes: Arc<OnceLock<Vec<u64>>>,
+    /// The groups that have roles, derived and shared like the index.
+    groups: Arc<OnceLock<BTreeSet<String>>>,
 }
 
 impl AccessReport {
@@ -133,6 +134,16 @@ impl AccessReports {
         self.complete.get(cluster)
     }
 
+    /// Once for each cluster in which a group has a role.
+    pub(crate) fn groups_with_roles(&self) -> impl Iterator<Item = &String> {
+        self.complete.values().flat_map(|report| {
+            report.groups.get_or_init(|| {
+                let entries = report.outline().bindings.into_iter().flat_map(|it| it.entries);
+                entries.map(|it| it.principal).filter(|it| it.starts_with(GROUP_PREFIX)).collect()
+            })
+        })
+    }
+
     /// The parts that `part` continues, or none if these have not arrived.
     fn parts_before(&self, part: &AccessPart) -> Option<AccessReport> {
         if part.index == 0 {
@@ -152,6 +163,7 @@ impl AccessReports {
         report.index = Arc::default();
         report.completeness = Arc::default();
         report.member_hashes = Arc::default();
+        report.groups = Arc::default();
 
         if is_last {
             self.incoming.remove(&cluster);
@@ -230,7 +242,17 @@ impl ReplicatedCommand for SubmitAccess {
 
         // The decoded bytes would keep the whole buffer of the log in memory.
         part.facts = part.facts.to_vec().into();
-        state.management.access_reports.add(part);
+        let (cluster, management) = (part.cluster.clone(), &mut state.management);
+        let is_recorded = part.is_last && management.history.started().is_some();
+        let old = management
+            .access_reports
+            .get(&cluster)
+            .filter(|_| is_recorded)
+            .map(AccessReport::facts);
+        management.access_reports.add(part);
+        if is_recorded && let Some(new) = management.access_reports.get(&cluster) {
+            management.history.note_report(&cluster, old, &new.facts(), state.time);
+        }
         Ok(())
     }
 }

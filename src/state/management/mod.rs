@@ -5,6 +5,7 @@
 //! Each change that agents must learn gets a *revision*: its log time, increased if necessary so
 //! that it is unique. Log time never decreases, not even by a restore.
 
+pub mod access_gaps;
 mod access_index;
 pub mod access_reports;
 pub mod access_views;
@@ -15,9 +16,11 @@ pub mod conditions;
 mod continuity;
 pub mod enrollment_tokens;
 pub(crate) mod failures;
+pub mod history;
 mod license_delivery;
 pub mod locks;
 pub mod policies;
+pub(crate) mod policy_changes;
 mod policy_index;
 mod records;
 pub mod reports;
@@ -75,6 +78,7 @@ pub struct Management {
     announced_ca: Option<AnnouncedCa>,
     access_reports: AccessReports,
     declared: imbl::OrdSet<String>,
+    history: history::AccessHistory,
 }
 
 impl Management {
@@ -102,6 +106,10 @@ impl Management {
 
     pub fn access_reports(&self) -> &AccessReports {
         &self.access_reports
+    }
+
+    pub fn history(&self) -> &history::AccessHistory {
+        &self.history
     }
 
     pub fn locks(&self) -> &Locks {

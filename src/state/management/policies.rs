@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use muster_log::RoleChange;
 use muster_log::{
     AccessPolicy, AuditRecord, EndPolicies, FleetEventKind, PolicyRecord, Rejection, RejectionKind,
     RemoveAccessPolicy, SetAccessPolicy,
@@ -17,6 +18,7 @@ use muster_types::v1;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use super::policy_changes::of_policy;
 use super::policy_index::PolicyIndex;
 use super::{ADMINISTRATOR, AgentHandler, Management, require_management, sorted_distinct};
 use crate::access::AccessRule;
@@ -322,6 +324,10 @@ impl ReplicatedCommand for SetAccessPolicy {
         Some(format!("policy:{}", self.policy.as_ref().map_or("", |policy| &policy.name)))
     }
 
+    fn role_changes(&self, before: &State, after: &State) -> Option<Vec<RoleChange>> {
+        Some(of_policy(&self.policy.as_ref()?.name, before, after))
+    }
+
     fn audited_change(&self, _: &State) -> Option<String> {
         let policy = self.policy.as_ref()?;
         let AccessPolicy { selector, principals, roles, project, .. } = policy;
@@ -413,6 +419,10 @@ impl ReplicatedCommand for RemoveAccessPolicy {
         Some(format!("policy:{}", self.name))
     }
 
+    fn role_changes(&self, before: &State, after: &State) -> Option<Vec<RoleChange>> {
+        Some(of_policy(&self.name, before, after))
+    }
+
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         require_management(state)?;
         if !state.agent_handler().remove_policy(&self.name, caller) {
@@ -438,6 +448,7 @@ impl ReplicatedCommand for EndPolicies {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         state.require(Feature::ExpiringAccess)?;
         for name in state.management.policies.ended(state.time) {
+            let before = state.clone();
             state.agent_handler().remove_policy(&name, caller);
             // No operator has acted, so this does not confirm the policies after a restore.
             state.management.next_revision(state.time);
@@ -449,7 +460,8 @@ impl ReplicatedCommand for EndPolicies {
                 count: 1,
                 ..AuditRecord::default()
             };
-            state.audit.record_success(state.entry(), record, RecordPolicy::Always);
+            let changes = Some(of_policy(&name, &before, state));
+            state.audit.record_roles(state.entry(), record, RecordPolicy::Always, changes);
         }
         Ok(())
     }

@@ -45,6 +45,13 @@ impl Management {
             .chain(chunks!(gaps: self.gaps.iter().copied()))
             .chain(chunks!(access_parts: self.access_reports.parts().cloned()))
             .chain(chunks!(declared: self.declared.iter().cloned()))
+            .chain(
+                self.history.record().map(|it| ManagementRecords {
+                    history: Some(it),
+                    ..ManagementRecords::default()
+                }),
+            )
+            .chain(chunks!(history_parts: self.history.parts()))
             .map(Kind::Management)
     }
 
@@ -54,6 +61,7 @@ impl Management {
             + self.discarded.len()
             + self.gaps.len()
             + self.declared.len()
+            + self.history.items()
             + self.access_reports.parts().count()
             + usize::from(self.announced_ca.is_some())
             + self.locks_of_deleted_clusters.len()
@@ -79,6 +87,8 @@ impl Management {
             announced_ca,
             access_parts,
             declared,
+            history,
+            history_parts,
         } = records;
 
         if let Some(counters) = counters {
@@ -90,6 +100,7 @@ impl Management {
         self.discarded.extend(discarded);
         self.gaps.extend(gaps);
         self.declared.extend(declared);
+        self.history.load(history, history_parts);
         self.keep_orphaned_locks(orphaned_locks);
 
         for cluster in clusters {

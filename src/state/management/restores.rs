@@ -11,6 +11,7 @@
 
 use muster_hooks::mutant;
 use muster_log::{BoundRole, ConfirmPolicies, LostTime, ManagedCluster, Rejection, SyncReport};
+use muster_types::v1::AccessFacts;
 
 use super::{ADMINISTRATOR, AgentHandler, Agents, Management, policies, require_management};
 use crate::access::AccessRule;
@@ -98,6 +99,7 @@ impl Management {
     /// At the limit, the new span is merged with the last one. A span that is too long is safe: it
     /// only makes more agents keep their policies.
     pub(super) fn discard(&mut self, mut span: LostTime) {
+        self.history.note_unrecorded(span.after(), span.until());
         if self.discarded.len() >= limits::DISCARDED_SPANS_MAX
             && let Some(last) = self.discarded.pop_back()
         {
@@ -122,6 +124,14 @@ impl AgentHandler<'_> {
             self.management.enrollment_tokens.delete_used_reusable(id, None);
         }
         self.management.clusters.remove(id);
+        if let Some(report) = self.management.access_reports.get(id) {
+            self.management.history.note_report(
+                id,
+                Some(report.facts()),
+                &AccessFacts::default(),
+                self.entry.time,
+            );
+        }
         self.management.access_reports.remove(id);
     }
 

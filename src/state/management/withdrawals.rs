@@ -40,7 +40,9 @@ impl ReplicatedCommand for WithdrawRoles {
         state.require(Feature::RoleWithdrawals)?;
         let mut withdrawal = self.withdrawal.clone().unwrap_or_default();
         limits::check_size("withdrawal", withdrawal.encoded_len(), limits::WITHDRAWAL_BYTES_MAX)?;
-        principal::check(&withdrawal.principal)?;
+        if withdrawal.principal != principal::ALL_CLUSTER_USERS {
+            principal::check(&withdrawal.principal)?;
+        }
 
         let management = &mut state.management;
         withdrawal.revision = management.next_revision(state.time);

@@ -69,6 +69,10 @@ impl ReplicatedCommand for SetClusterAttributes {
         self.clusters.iter().try_for_each(|id| check_visible("id", id))
     }
 
+    fn role_changes(&self, before: &State, after: &State) -> Option<Vec<muster_log::RoleChange>> {
+        crate::management::policy_changes::of_clusters(&self.clusters, before, after)
+    }
+
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<(), Rejection> {
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::limit_exceeded(

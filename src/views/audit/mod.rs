@@ -9,10 +9,10 @@ use muster_text::csv;
 
 pub use self::actions::{is_read, matches_method};
 pub use self::gaps::gap_of_list;
-pub use self::sentence::sentence;
+pub use self::sentence::{change_text, sentence};
 use crate::fleet::rfc3339;
 
-const CSV_COLUMNS: [&str; 10] = [
+const CSV_COLUMNS: [&str; 11] = [
     "sequence",
     "time",
     "principal",
@@ -23,6 +23,7 @@ const CSV_COLUMNS: [&str; 10] = [
     "refusal",
     "request_id",
     "count",
+    "change",
 ];
 
 pub fn csv_header() -> String {
@@ -41,5 +42,6 @@ pub fn csv_line(record: &AuditRecord) -> String {
         record.refusal.as_str(),
         record.request_id.as_str(),
         record.count.to_string().as_str(),
+        change_text(record).unwrap_or_default().as_str(),
     ])
 }

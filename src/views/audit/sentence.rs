@@ -1,5 +1,6 @@
 //! Turns a record into a sentence. The stored resource has the form `KIND:NAME: CHANGE`, and may be
-//! truncated. Whatever is not recognized appears unchanged.
+//! truncated. Whatever is not recognized appears unchanged. Only records from before feature level 13 need
+//! their roles read from that text.
 
 use std::time::Duration;
 
@@ -37,6 +38,20 @@ pub fn sentence(record: &AuditRecord, format: TimeFormat<'_>) -> String {
         return format!("{who} was not allowed to sign in through {rest}");
     }
 
+    if let Some(change) = change_text(record) {
+        let name = resource.split(": ").next().unwrap_or_default();
+        let has_changes = record.roles.as_ref().is_some_and(|it| !it.changes.is_empty());
+        let (verb, rest) = match method(rpc) {
+            "SetPolicy" | "ModifyRoleBinding" if has_changes => return format!("{who} {change}"),
+            "ModifyRoleBinding" => ("set", format!("the roles of {}", holder(resource))),
+            "SetPolicy" => listed(rpc, name).unwrap_or_default(),
+            _ => {
+                listed(rpc, resource).unwrap_or_else(|| ("call", with_note(method(rpc), resource)))
+            }
+        };
+        return format!("{who} {} {rest}, which {change}", past_tense(verb));
+    }
+
     let specific = match method(rpc) {
         "SetPolicy" => policy(resource, format),
         "ModifyRoleBinding" => roles(resource),
@@ -50,6 +65,33 @@ pub fn sentence(record: &AuditRecord, format: TimeFormat<'_>) -> String {
     } else {
         format!("{who} tried to {verb} {rest}")
     }
+}
+
+/// Such as `took repoWriter from user:alan in all clusters`. None if the record does not say what has changed.
+pub fn change_text(record: &AuditRecord) -> Option<String> {
+    if record.has_no_effect {
+        return Some("changed nothing".to_owned());
+    }
+    let parts = record.roles.as_ref()?.changes.iter().map(|change| {
+        let (verb, preposition) = if change.is_gain { ("gave", "to") } else { ("took", "from") };
+        format!(
+            "{verb} {} {preposition} {} {}",
+            change.roles.join(", "),
+            change.principals.join(", "),
+            change.place
+        )
+    });
+    Some(
+        parts
+            .reduce(|all, next| format!("{all}, and {next}"))
+            .unwrap_or_else(|| "changed no role".to_owned()),
+    )
+}
+
+/// The principal in `RESOURCE: PRINCIPAL = [ROLES]`.
+fn holder(resource: &str) -> &str {
+    let rest = resource.split_once(": ").map_or(resource, |(_, rest)| rest);
+    rest.rsplit_once(" = [").map_or(rest, |(principal, _)| principal)
 }
 
 fn with_note(text: &str, note: &str) -> String {

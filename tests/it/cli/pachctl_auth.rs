@@ -239,8 +239,10 @@ async fn d49_auth_output_matches_pachctl() {
         exit 1
         $ auth get-robot-token r --ttl 1h
         Token: TOKEN
+        2| token ID: ID
         $ auth get-robot-token r
         Token: TOKEN
+        2| token ID: ID
         $ auth get-groups
 
         $ auth get-groups robot:r

@@ -10,6 +10,7 @@ mod convergence;
 mod doctor;
 mod enroll;
 mod expiring;
+mod history;
 mod locks;
 mod new_ca;
 mod one_plan;

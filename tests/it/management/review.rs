@@ -29,7 +29,7 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     admin.ok("access list --all --refresh");
 
     let lock = admin.run("user lock ANN@x.example");
-    let command = "pachctl auth set repo --project default images none user:ann@x.example";
+    let command = "muster user release ann@x.example";
     assert!(
         lock.out.contains("repoOwner on repo default/images in a") && lock.out.contains(command),
         "{lock:?}"
@@ -37,10 +37,10 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     let csv = admin.ok(CSV);
     assert_eq!(
         lines_of(&csv, "user:ann@x.example"),
-        ["user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user,,",]
+        ["user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user,,,,,",]
     );
-    assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,"]);
-    assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,"]);
+    assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,,,,"]);
+    assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,,,,"]);
     assert!(!csv.contains(&token));
     pachd.sign_in("cy@x.example", &["ops"]);
     pachd.sign_in("di@x.example", &["=nobody"]);
@@ -127,7 +127,7 @@ async fn the_review_has_the_roles_at_muster_and_the_ends_of_roles() {
     let csv = admin.ok(CSV);
     assert_eq!(
         lines_of(&csv, "robot:deploy"),
-        ["robot:deploy,clusterAdmin,(muster),cluster,,person,,,,never,token-without-expiry,,"]
+        ["robot:deploy,clusterAdmin,(muster),cluster,,person,,,,never,token-without-expiry,,,,,"]
     );
     assert!(
         csv.contains(&format!("user:c@x.example,debugger,a,cluster,,policy,p,,,,,{END},")),

@@ -68,6 +68,7 @@ fn with_placeholders(line: &str) -> String {
         ("Shared secret: ", "SECRET"),
         ("last_heartbeat: 2", "TIME"),
         ("Token: ", "TOKEN"),
+        ("token ID: ", "ID"),
         ("session expires: ", "TIME"),
         ("The oldest of the clusters' reports was read ", "AGE"),
         ("  \"cluster_deployment_id\": ", "DEPLOYMENT"),

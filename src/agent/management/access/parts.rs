@@ -67,7 +67,9 @@ impl Report {
 
 fn binding_pieces(bindings: &[ResourceBinding]) -> impl Iterator<Item = AccessFacts> {
     bindings.iter().flat_map(|ResourceBinding { project, repo, entries }| {
-        entries.chunks(ENTRIES_PER_PIECE).map(|entries| {
+        // A project without roles of its own still has those of its cluster.
+        let empty = entries.is_empty().then_some(entries.as_slice());
+        entries.chunks(ENTRIES_PER_PIECE).chain(empty).map(|entries| {
             let entries = entries.to_vec();
             let piece = ResourceBinding { project: project.clone(), repo: repo.clone(), entries };
             AccessFacts { bindings: vec![piece], ..AccessFacts::default() }

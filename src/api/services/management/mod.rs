@@ -23,6 +23,7 @@ mod withdrawal;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
+use muster_identity::connectors::Connector;
 use muster_proto::v1::{
     AnnounceCaRequest, AnnounceCaResponse, ApplyConfigurationRequest, ApplyConfigurationResponse,
     ConfigurationPlan, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
@@ -67,7 +68,7 @@ pub(crate) struct ManagementService {
 
 /// What a handler reads.
 struct View<'a> {
-    server: &'a ServerContext,
+    open_connector: &'a dyn Fn(&muster_log::Connector) -> Option<Connector>,
     search: &'a Search,
     state: &'a State,
     now: LogTime,
@@ -175,7 +176,14 @@ impl ManagementService {
     ) -> Result<T, Status> {
         let now = state.time().max(self.server.now());
         let server = self.server;
-        let work = move |search: &Search| work(&View { server, search, state: &state, now });
+        let work = move |search: &Search| {
+            work(&View {
+                open_connector: &|it| server.open_connector(it),
+                search,
+                state: &state,
+                now,
+            })
+        };
         Box::pin(self.admission.search(call, work)).await?
     }
 }

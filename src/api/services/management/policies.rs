@@ -144,7 +144,8 @@ async fn plan(
     let server = service.server;
     let compare = move |run: &mut DryRun<'_>| {
         run.execute(command)?;
-        let view = View { server, search: run.search, state: run.before, now: run.now };
+        let open_connector = &|it: &_| server.open_connector(it);
+        let view = View { open_connector, search: run.search, state: run.before, now: run.now };
         let old = view.state.management().policies().get(&name);
         let new = run.after.management().policies().get(&name);
         let grants_differ = old.map(Policy::for_agents) != new.map(Policy::for_agents);

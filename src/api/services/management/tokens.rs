@@ -8,12 +8,12 @@ use muster_proto::v1::{
     TokenSummary,
 };
 use muster_replica::Call;
-use muster_state::State;
 use muster_state::auth::principal::ROBOT_PREFIX;
 use muster_state::auth::principal::ROOT;
 use muster_state::auth::tokens::{self, AuthToken, ID_BYTES};
 use muster_state::auth::user_name::UserName;
 use muster_state::secret::Digest;
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::locks::with_prefix;
@@ -55,6 +55,14 @@ impl Creators {
             None => self.by_log_index.get(&token.issued_index).map_or("", String::as_str),
         }
     }
+}
+
+/// A robot's token from before feature level 13 has its time only in the audit log.
+fn issued(view: &View<'_>, token: &AuthToken) -> LogTime {
+    if token.issued != LogTime::NEVER || !token.subject.starts_with(ROBOT_PREFIX) {
+        return token.issued;
+    }
+    view.state.audit().of_entry(token.issued_index).map_or(LogTime::NEVER, |record| record.time())
 }
 
 /// An empty list for a name that no token can have would look like good news.
@@ -99,7 +107,7 @@ pub(super) fn list(
             owner: token.subject.to_string(),
             created_by: creators.of(token).to_owned(),
             expires_at: token.expires.to_proto(),
-            issued_at: token.issued.to_proto(),
+            issued_at: issued(view, token).to_proto(),
             issue_number: token.issued_index,
         });
     }

@@ -48,7 +48,7 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
     let last_login = LogTime::from_micros(current.seen_us.max(account.cluster_login_us));
 
     let record = state.identity().connectors().get(key.connector);
-    let connector = record.and_then(|record| view.server.open_connector(record));
+    let connector = record.and_then(|record| (view.open_connector)(record));
     let enrollment = state.accounts().enrollment_of(key, &current.email, &account.other_names);
     let refusal = match enrollment.filter(|it| view.now < it.blocked_until()) {
         Some(blocked) => format!(
@@ -151,7 +151,7 @@ pub(super) fn describe(
 fn job_rule(view: &View<'_>, name: &str) -> Option<Vec<String>> {
     let user = UserName::of_principal(name)?;
     let id = user.address().trim_end_matches(&format!("@{JOB_DOMAIN}"));
-    let connector = view.server.open_connector(view.state.identity().connectors().get(id)?)?;
+    let connector = (view.open_connector)(view.state.identity().connectors().get(id)?)?;
     Some(connector.for_jobs()?.rule())
 }
 

@@ -112,7 +112,7 @@ impl GetRobotToken {
         }
         // Standard output stays as pachctl prints it.
         if let Some(id) = id.filter(|_| !self.quiet) {
-            output::write_stderr_line(&format!("ID: {id}"));
+            output::write_stderr_line(&format!("token ID: {id}"));
         }
         output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })
     }

@@ -49,3 +49,18 @@ fn the_previous_level_has_no_such_entry() {
     let (reply, policies) = apply(&mut world, &[NEW], "root", &version);
     assert!(reply.starts_with("rejected") && policies.is_empty(), "{reply}");
 }
+
+#[test]
+fn withdrawals_and_the_history_need_the_newest_level() {
+    for (level, outcome) in [(level::FLOOR, "rejected"), (level::NEWEST, "done")] {
+        let mut world = World::at_level(level);
+        world.run_line("enroll lab agent=a secret=s as=root");
+        for line in
+            ["access-facts lab for=user:ann as=internal", "withdraw user:ann to=user:bob as=root"]
+        {
+            assert!(world.run_line(line).starts_with(outcome), "{line}");
+        }
+        assert!(world.run_line("withdraw user:ann as=member").starts_with("rejected"));
+        assert_eq!(world.sync("lab").withdrawals.len(), usize::from(level == level::NEWEST));
+    }
+}

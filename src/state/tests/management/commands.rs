@@ -89,6 +89,16 @@ impl ScriptLine<'_> {
             "access-refresh" => {
                 Kind::RefreshAccess(muster_log::RefreshAccess { clusters: vec![id] })
             }
+            "access-facts" => Kind::RecordAccessFacts(muster_log::RecordAccessFacts {
+                scopes: vec![muster_log::ObservedFacts {
+                    begun: vec![muster_log::AccessFact {
+                        principal: self.text("for"),
+                        ..muster_log::AccessFact::default()
+                    }],
+                    cluster: id,
+                    ended: Vec::new(),
+                }],
+            }),
             "withdraw" => Kind::WithdrawRoles(muster_log::WithdrawRoles {
                 clusters: Vec::new(),
                 withdrawal: Some(muster_log::RoleWithdrawal {

@@ -213,11 +213,11 @@ fn locks_use_the_address_that_the_directory_has_now() {
     for (id, address) in [("u0", "married@x"), ("u1", "early@x"), ("u2", "moved@x")] {
         site.move_entry(id, address);
     }
-    assert_eq!(site.groups_of(&tokens[1]), None);
-    assert_eq!(site.count_valid(&tokens), 3);
+    assert_eq!(site.count_valid(&tokens), 1, "the tokens of the former addresses end");
+    assert_eq!(site.enter(Login::ldap("u1", "early@x")), None);
 
     site.run("user-lock user:married@x");
-    assert_eq!(site.groups_of(&tokens[0]), None);
+    assert_eq!(site.enter(Login::ldap("u0", "any@x")), None);
 
     let elsewhere =
         site.enter(Login { connector: "other", ..Login::ldap("u2", "moved@x") }).unwrap();

@@ -80,6 +80,9 @@ impl Company {
         let token =
             self.site.enter(Login { groups: &person.groups, ..Login::ldap(&person.id, &address) });
         assert_eq!(token.is_none(), person.is_locked, "{person:?}");
+        for former in person.tokens.iter_mut().filter(|it| it.address != address) {
+            former.is_valid = false;
+        }
         person.tokens.extend(token.map(|text| Token { text, address, is_valid: true }));
     }
 

@@ -195,7 +195,7 @@ fn filter_zone(context: &RequestContext) -> Result<Zone, Status> {
     entered_zone(context)
 }
 
-fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
+pub(super) fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
     if text.is_empty() {
         return Ok(None);
     }

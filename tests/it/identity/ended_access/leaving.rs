@@ -132,7 +132,8 @@ async fn the_checklist_of_a_lock_has_commands_that_empty_it() {
     };
     assert_eq!(commands().len(), 2);
     for command in commands() {
-        site.admin.ok(&command.split(' ').skip(1).collect::<Vec<_>>());
+        let consent = command.contains("release").then_some("--yes");
+        site.admin.ok(&command.split(' ').skip(1).chain(consent).collect::<Vec<_>>());
     }
     assert!(commands().is_empty());
     assert_eq!(

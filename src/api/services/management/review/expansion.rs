@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::AccessFacts;
+use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 
 use super::super::View;
-use super::rows::{RoleScope, RowFilter, groups_with_findings};
+use super::filter::RowFilter;
+use super::rows::{RoleScope, groups_with_findings};
 
 pub(super) enum Expansion {
     /// All members that the filter admits.
@@ -24,6 +26,9 @@ impl Expansion {
     ) -> Expansion {
         if filter.collapses_groups() {
             Expansion::Groups(groups_with_findings(view, scope, facts))
+        } else if filter.names_resource() || filter.names_group() {
+            let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
+            Expansion::Groups(holders.filter(|it| it.starts_with(GROUP_PREFIX)).cloned().collect())
         } else {
             Expansion::All
         }
@@ -44,9 +49,13 @@ impl Expansion {
         facts: &mut AccessFacts,
     ) {
         let RoleScope::Cluster(id) = scope else {
-            facts
-                .members
-                .retain(|it| matches!(self, Expansion::All) || !UserName::is_user(&it.principal));
+            facts.members.retain(|it| match self {
+                Expansion::All => true,
+                Expansion::Groups(groups) => {
+                    !UserName::is_user(&it.principal)
+                        || it.groups.iter().any(|it| groups.contains(it))
+                }
+            });
             return;
         };
         let Some(report) = view.state.management().access_reports().get(id) else { return };

@@ -1,16 +1,20 @@
 //! Who has which role where: at Muster, and at the clusters according to their agents.
 
 mod expansion;
+mod filter;
 mod gaps;
 mod muster;
 pub(super) mod own;
+mod past;
 mod rows;
+
+use std::collections::BTreeSet;
 
 use muster_log::RefreshAccess;
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{
-    AccessFacts, ClusterFilter, ListAccessRequest, ListAccessResponse, RefreshAccessRequest,
-    RefreshAccessResponse,
+    AccessFacts, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse, PrincipalRoles,
+    RefreshAccessRequest, RefreshAccessResponse, ResourceBinding,
 };
 use muster_replica::Call;
 use muster_state::auth::user_name::UserName;
@@ -20,8 +24,9 @@ use prost::Message as _;
 use tonic::Status;
 
 use self::expansion::Expansion;
+use self::filter::RowFilter;
 use self::muster::KnownMembers;
-use self::rows::{ClusterAccess, RoleScope, RowFilter};
+use self::rows::{ClusterAccess, RoleScope};
 use super::{ManagementService, View, names};
 use crate::services::fleet::Query;
 
@@ -52,10 +57,7 @@ impl Position<'_> {
     }
 
     fn token(&self) -> String {
-        let cluster = match self.scope {
-            RoleScope::Muster => "",
-            RoleScope::Cluster(id) => id,
-        };
+        let cluster = self.scope.cluster().unwrap_or_default();
         format!("{}:{}:{cluster}", self.digest, self.skipped)
     }
 }
@@ -73,49 +75,102 @@ pub(super) fn list(
         Ok(0) | Err(_) => PAGE_MAX,
         Ok(size) => size.min(PAGE_MAX),
     };
-    let clusters = || {
-        view.members()
-            .filter(|(id, cluster)| query.matches(view.state.fleet(), id, cluster, view.now))
+
+    let mut page = Page {
+        response: ListAccessResponse { time: view.now.to_proto(), ..Default::default() },
+        size: page_size,
+        bytes: 0,
     };
-
-    let mut page = ListAccessResponse { time: view.now.to_proto(), ..Default::default() };
-    if request.page_token.is_empty() {
-        gaps::add(view, clusters().map(|(id, _)| id), &mut page);
-        page.warnings = names.into_iter().filter_map(|name| name.warning).collect();
-        page.warnings.dedup();
+    let is_first = request.page_token.is_empty();
+    if is_first {
+        page.response.warnings = names.into_iter().filter_map(|name| name.warning).collect();
+        page.response.warnings.dedup();
     }
 
-    let mut scopes = Vec::new();
-    if request.with_muster
-        || request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default())
-    {
-        scopes.push(RoleScope::Muster);
-    }
-    scopes.extend(clusters().map(|(id, _)| RoleScope::Cluster(id)));
+    let is_unfiltered = request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default());
+    let with_muster = (request.with_muster || is_unfiltered) && !filter.names_resource();
+    let matching =
+        view.members().filter(|(id, it)| query.matches(view.state.fleet(), id, it, view.now));
+    let mut scopes: BTreeSet<_> = matching.map(|(id, _)| RoleScope::Cluster(id)).collect();
+    scopes.extend(with_muster.then_some(RoleScope::Muster));
 
-    let known = KnownMembers::new(view, &filter);
-    let mut bytes = page.encoded_len();
-    for scope in scopes.into_iter().filter(|scope| *scope >= start.scope) {
-        let Some((facts, expansion)) = facts_for(view, scope, &filter, &known) else { continue };
-        let access = ClusterAccess::expanding(view, scope, &facts, &known, &expansion);
+    let question = Question { view, filter: &filter, start, is_first };
+    let has_resource = match past::Window::of(request, view.now)? {
+        Some(window) => past::list(&question, request, window, scopes, &mut page)?,
+        None => list_present(&question, &scopes, &mut page)?,
+    };
+    if is_first && filter.names_resource() && !has_resource {
+        page.response.warnings.push(format!("no cluster reports the {}", filter.resource_text()));
+    }
+    Ok(page.response)
+}
+
+struct Question<'a> {
+    view: &'a View<'a>,
+    filter: &'a RowFilter,
+    start: Position<'a>,
+    is_first: bool,
+}
+
+struct Page {
+    response: ListAccessResponse,
+    size: usize,
+    bytes: usize,
+}
+
+impl Page {
+    /// Adds the rows of a scope, of which some may be filtered out. Returns false if the page is full.
+    fn add(
+        &mut self,
+        start: &Position<'_>,
+        scope: RoleScope<'_>,
+        digest: impl Fn() -> u64,
+        rows: impl Iterator<Item = impl FnOnce() -> Option<AccessRow>>,
+    ) -> Result<bool, Status> {
         let skipped = if scope == start.scope { start.skipped } else { 0 };
-        if skipped > 0 && access.digest() != start.digest {
+        if skipped > 0 && digest() != start.digest {
             return Err(Status::aborted(
                 "a cluster's access report changed while it was being read: start again",
             ));
         }
-
-        for (number, entry) in view.search.scan(access.entries().enumerate().skip(skipped)) {
-            let Some(row) = access.row(&entry, &filter) else { continue };
-            if page.rows.len() == page_size || bytes > PAGE_BYTES_TARGET {
-                let next = Position { scope, digest: access.digest(), skipped: number };
-                return Ok(ListAccessResponse { next_page_token: next.token(), ..page });
+        for (number, row) in rows.enumerate().skip(skipped) {
+            let Some(row) = row() else { continue };
+            if self.response.rows.len() == self.size || self.bytes > PAGE_BYTES_TARGET {
+                self.response.next_page_token =
+                    Position { scope, digest: digest(), skipped: number }.token();
+                return Ok(false);
             }
-            bytes += row.encoded_len();
-            page.rows.push(row);
+            self.bytes += row.encoded_len();
+            self.response.rows.push(row);
+        }
+        Ok(true)
+    }
+}
+
+/// Returns whether a cluster has the filter's resource.
+fn list_present(
+    question: &Question<'_>,
+    scopes: &BTreeSet<RoleScope<'_>>,
+    page: &mut Page,
+) -> Result<bool, Status> {
+    let Question { view, filter, start, .. } = question;
+    if question.is_first {
+        gaps::add(view, scopes.iter().filter_map(|it| it.cluster()), &mut page.response);
+    }
+
+    let known = KnownMembers::new(view, filter);
+    let mut has_resource = false;
+    for &scope in scopes.range(start.scope..) {
+        let Some((facts, expansion)) = facts_for(view, scope, filter, &known) else { continue };
+        has_resource = true;
+        let access = &ClusterAccess::expanding(view, scope, &facts, &known, &expansion);
+        let rows =
+            view.search.scan(access.entries()).map(|entry| move || access.row(&entry, filter));
+        if !page.add(start, scope, || access.digest(), rows)? {
+            break;
         }
     }
-    Ok(page)
+    Ok(has_resource)
 }
 
 /// At least the facts that give rows which the filter admits, and whose members get rows.
@@ -127,6 +182,8 @@ fn facts_for(
 ) -> Option<(AccessFacts, Expansion)> {
     if let RoleScope::Cluster(id) = scope
         && let Some(principals) = filter.principals()
+        && !filter.names_resource()
+        && !filter.names_group()
     {
         let report = view.state.management().access_reports().get(id)?;
         let next_groups: Vec<String> = known.groups().collect();
@@ -134,6 +191,17 @@ fn facts_for(
     }
 
     let mut facts = outline_of(view, scope)?;
+    let places =
+        filter.places(facts.bindings.iter().map(|it| (it.project.as_str(), it.repo.as_str())))?;
+    if filter.names_resource() {
+        for ResourceBinding { project, repo, entries } in &mut facts.bindings {
+            for PrincipalRoles { direct, by_agent, .. } in entries.iter_mut() {
+                direct.retain(|role| filter.admits_resource(&places, project, repo, role));
+                by_agent.retain(|role| filter.admits_resource(&places, project, repo, role));
+            }
+            entries.retain(|it| !it.direct.is_empty() || !it.by_agent.is_empty());
+        }
+    }
     let expansion = Expansion::new(view, scope, &facts, filter);
     expansion.add_members(view, scope, &mut facts);
     Some((facts, expansion))

@@ -1,45 +1,17 @@
 //! What Muster itself adds to the access review: its own roles, and the members of groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use muster_proto::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles, ResourceBinding};
-use muster_state::auth::bindings::Resource;
+use muster_proto::v1::{AccessFacts, ClusterRobot};
 use muster_state::auth::principal::{GROUP_PREFIX, ROBOT_PREFIX};
 use muster_state::auth::user_name::UserName;
-use muster_state::identity::accounts::AccountRef;
-use muster_state::identity::addresses::current_address;
 
 use super::super::View;
-use super::rows::RowFilter;
+use super::filter::RowFilter;
 
 /// The report that an agent would send about Muster.
 pub(super) fn facts(view: &View<'_>) -> AccessFacts {
-    let auth = view.state.auth();
-    let mut facts =
-        AccessFacts { robots: robots(view), has_exact_groups: true, ..AccessFacts::default() };
-
-    let mut with_roles = BTreeSet::new();
-    for (resource, binding) in auth.bindings().iter() {
-        with_roles.extend(binding.keys());
-        let (project, repo) = match resource {
-            Resource::Cluster => (String::new(), String::new()),
-            Resource::Project(project) => (project.to_string(), String::new()),
-            Resource::Repo(project, repo) => (project.to_string(), repo.to_string()),
-        };
-        let entries = binding.iter().map(|(principal, roles)| PrincipalRoles {
-            principal: principal.to_string(),
-            direct: roles.iter().map(|role| role.name.to_owned()).collect(),
-            by_agent: Vec::new(),
-        });
-        facts.bindings.push(ResourceBinding { project, repo, entries: entries.collect() });
-    }
-
-    for principal in view.search.scan(auth.groups().principals()) {
-        let groups = auth.groups().of(principal).filter(|group| with_roles.contains(group));
-        let groups = groups.map(ToString::to_string).collect();
-        facts.members.push(ClusterMember { principal: principal.to_string(), groups });
-    }
-    facts
+    AccessFacts { robots: robots(view), ..view.state.own_access_report() }
 }
 
 fn robots(view: &View<'_>) -> Vec<ClusterRobot> {
@@ -71,8 +43,9 @@ impl<'a> KnownMembers<'a> {
         let former = view.state.accounts().former_addresses();
         let moved =
             former.map(|(old, new)| (UserName::folded(UserName::of_address(old).principal()), new));
-        let known =
-            KnownMembers::among(view, accounts, |principal| filter.admits_principal(principal));
+        let known = KnownMembers::among(view, accounts, |principal| {
+            filter.names_group() || filter.admits_principal(principal)
+        });
         KnownMembers { moved: moved.collect(), ..known }
     }
 
@@ -86,22 +59,10 @@ impl<'a> KnownMembers<'a> {
         accounts: impl Iterator<Item = &'a muster_log::Account>,
         is_wanted: impl Fn(&str) -> bool,
     ) -> KnownMembers<'a> {
-        let identity = view.state.identity();
-        let locks = view.state.management().locks();
         let mut by_group: BTreeMap<&str, Vec<UserName>> = BTreeMap::new();
-
         for account in accounts {
-            let Some(address) = current_address(account).filter(|it| !it.is_passed_on) else {
-                continue;
-            };
-            let user = UserName::of_address(&address.email);
-            if account.is_reported || !is_wanted(user.principal()) {
-                continue;
-            }
-
-            let key = AccountRef::of_row(account);
-            let is_locked = locks.is_account_locked(key) || locks.is_locked(user.principal());
-            if !is_locked && identity.connectors().get(key.connector).is_some() {
+            let Some(user) = view.state.next_login_of(account) else { continue };
+            if is_wanted(user.principal()) {
                 for group in &account.groups {
                     by_group.entry(group).or_default().push(user.clone());
                 }

@@ -19,9 +19,10 @@ use muster_system::saturating_cast;
 use muster_views::own_access::fold_roles;
 use prost::Message as _;
 
+use super::filter::RowFilter;
 use super::muster::KnownMembers;
-use super::rows::{ClusterAccess, RoleScope, RowFilter, Source};
-use super::{PAGE_BYTES_TARGET, View, gaps};
+use super::rows::{ClusterAccess, RoleScope, Source};
+use super::{PAGE_BYTES_TARGET, View};
 use crate::services::fleet::liveness::{liveness_message, liveness_since};
 use crate::services::fleet::silences::stored::covering;
 use crate::services::license::reachable_address;
@@ -73,10 +74,11 @@ pub(in crate::services::management) fn describe(
     for (id, cluster) in view.members().filter(|(_, cluster)| !cluster.enterprise_server) {
         let facts = user.facts(id);
         let roles = user.roles(id, cluster, facts.as_ref());
-        let is_incomplete = facts.is_none_or(|facts| gaps::incomplete_report(&facts).is_some());
+        let is_incomplete = facts.is_none() || view.state.agents().incomplete_access(id).is_some();
 
         if !roles.iter().all(is_default) {
-            let is_outdated = is_incomplete || gaps::outdated_report(view, id).is_some();
+            let is_outdated =
+                is_incomplete || view.state.agents().outdated_access(id, view.now).is_some();
             let own = OwnCluster { is_outdated, ..own_cluster(view, id, cluster, roles) };
             bytes += own.encoded_len();
             if bytes <= PAGE_BYTES_TARGET {

@@ -6,14 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use muster_proto::v1::{
-    AccessFacts, AccessRow, ClusterRobot, ListAccessRequest, PrincipalRoles, ResourceBinding,
-};
+use muster_proto::v1::{AccessFacts, AccessRow, ClusterRobot, PrincipalRoles, ResourceBinding};
 use muster_state::LogTime;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, HOLDER_PREFIXES};
-use muster_state::auth::roles::ROLES;
 use muster_state::auth::user_name::UserName;
-use muster_state::management::locks::was_locked;
 use muster_state::management::policies::Policy;
 use muster_system::saturating_cast;
 use muster_types::sync_report::AGENT_ROBOT;
@@ -21,75 +17,14 @@ use muster_views::review::{MUSTER, ReviewFinding};
 use muster_views::shell::quote;
 use prost::Message as _;
 use prost_types::Timestamp;
-use tonic::Status;
 
 use super::super::View;
-use super::super::names::ResolvedName;
 use super::expansion::Expansion;
+use super::filter::RowFilter;
 use super::muster::KnownMembers;
 use crate::principals::Judge;
 
-const ADMIN: &str = "clusterAdmin";
-
-#[derive(Default)]
-pub(super) struct RowFilter {
-    /// Case-folded; empty = all.
-    principals: BTreeSet<String>,
-    /// Empty = all.
-    roles: Vec<&'static str>,
-    findings_only: bool,
-    collapse_groups: bool,
-}
-
-impl RowFilter {
-    pub(super) fn new(
-        request: &ListAccessRequest,
-        names: &[ResolvedName],
-    ) -> Result<RowFilter, Status> {
-        let mut principals = BTreeSet::new();
-        for ResolvedName { principal, addresses, .. } in names {
-            if !principal.starts_with(GROUP_PREFIX) {
-                principals.insert(UserName::folded(ALL_CLUSTER_USERS));
-            }
-            principals.extend(addresses.iter().chain([principal]).map(|it| UserName::folded(it)));
-        }
-
-        // A mistyped role would match nothing, which a reader would take for good news.
-        let mut roles = Vec::new();
-        for name in &request.roles {
-            let Some(role) = ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(name)) else {
-                let known = ROLES.map(|role| role.name).join(", ");
-                return Err(Status::invalid_argument(format!("each role must be one of {known}")));
-            };
-            roles.push(role.name);
-        }
-        Ok(RowFilter {
-            principals,
-            roles,
-            findings_only: request.findings_only,
-            collapse_groups: request.collapse_groups,
-        })
-    }
-
-    /// The case-folded principals, or none if the filter admits all.
-    pub(super) fn principals(&self) -> Option<&BTreeSet<String>> {
-        if self.principals.is_empty() { None } else { Some(&self.principals) }
-    }
-
-    pub(super) fn collapses_groups(&self) -> bool {
-        self.collapse_groups && self.principals.is_empty()
-    }
-
-    fn admits(&self, entry: &Entry<'_>) -> bool {
-        let has_role = |bound: Bound<'_>| self.roles.contains(&bound.role);
-        (self.roles.is_empty() || entry.bound.is_some_and(has_role))
-            && self.admits_principal(entry.principal)
-    }
-
-    pub(super) fn admits_principal(&self, principal: &str) -> bool {
-        self.principals.is_empty() || self.principals.contains(&UserName::folded(principal))
-    }
-}
+pub(super) const ADMIN: &str = "clusterAdmin";
 
 /// One role in a binding.
 #[derive(Clone, Copy)]
@@ -113,16 +48,6 @@ impl<'a> Bound<'a> {
         direct.chain(entry.by_agent.iter().map(move |role| bound(role, true)))
     }
 
-    fn resource_text(&self) -> String {
-        match (self.resource.project.as_str(), self.resource.repo.as_str()) {
-            ("", "") => "cluster".to_owned(),
-            (project, "") => format!("project {project}"),
-            // Before version 2.5, pachd has no projects.
-            ("", repo) => format!("repo {repo}"),
-            (project, repo) => format!("repo {project}/{repo}"),
-        }
-    }
-
     fn is_granted_by(&self, policy: &Policy) -> bool {
         let definition = &policy.definition;
         self.resource.repo.is_empty()
@@ -132,17 +57,32 @@ impl<'a> Bound<'a> {
     }
 
     fn source(&self) -> Source {
-        let can_be_given = self.holder == ALL_CLUSTER_USERS
-            || HOLDER_PREFIXES.iter().any(|it| self.holder.starts_with(it));
-        if self.is_by_agent {
-            Source::Policy
-        } else if self.holder == AGENT_ROBOT {
-            Source::Enrollment
-        } else if can_be_given {
-            Source::Person
-        } else {
-            Source::Pachyderm
-        }
+        Source::of(self.holder, self.is_by_agent)
+    }
+}
+
+pub(super) fn resource_text(project: &str, repo: &str) -> String {
+    match (project, repo) {
+        ("", "") => "cluster".to_owned(),
+        (project, "") => format!("project {project}"),
+        // Before version 2.5, pachd has no projects.
+        ("", repo) => format!("repo {repo}"),
+        (project, repo) => format!("repo {project}/{repo}"),
+    }
+}
+
+/// Adds the findings that depend only on the role and its source. `holder` is the principal of the binding.
+pub(super) fn add_findings_of_role(row: &mut AccessRow, holder: &str, source: Source) {
+    let is_at_muster = row.cluster == MUSTER;
+    // No policy applies to Muster itself.
+    let needs_policy = !is_at_muster && [Source::Policy, Source::Person].contains(&source);
+    if row.role == ADMIN && needs_policy && row.policy.is_empty() {
+        ReviewFinding::AdminOutsidePolicy.add_to(row);
+    }
+    // Muster has this binding from the start, like pachd, but has no projects.
+    let has_no_effect = is_at_muster && row.role == "projectCreator";
+    if holder == ALL_CLUSTER_USERS && !has_no_effect {
+        ReviewFinding::AllUsers.add_to(row);
     }
 }
 
@@ -156,6 +96,20 @@ pub(super) enum Source {
 }
 
 impl Source {
+    pub(super) fn of(holder: &str, is_by_agent: bool) -> Source {
+        let can_be_given =
+            holder == ALL_CLUSTER_USERS || HOLDER_PREFIXES.iter().any(|it| holder.starts_with(it));
+        if is_by_agent {
+            Source::Policy
+        } else if holder == AGENT_ROBOT {
+            Source::Enrollment
+        } else if can_be_given {
+            Source::Person
+        } else {
+            Source::Pachyderm
+        }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Source::Policy => "policy",
@@ -186,23 +140,20 @@ pub(super) enum RoleScope<'a> {
     Cluster(&'a str),
 }
 
-impl RoleScope<'_> {
+impl<'a> RoleScope<'a> {
+    pub(super) fn cluster(self) -> Option<&'a str> {
+        match self {
+            RoleScope::Muster => None,
+            RoleScope::Cluster(id) => Some(id),
+        }
+    }
+
     fn uses_built_in_provider(self, view: &View<'_>) -> bool {
         match self {
             RoleScope::Cluster(id) => view.state.agents().provides_login_of(id),
-            RoleScope::Muster => {
-                let both = view.state.auth().configuration().zip(view.state.identity().config());
-                both.is_some_and(|(login, provider)| login.issuer == provider.issuer)
-            }
+            RoleScope::Muster => view.state.uses_own_provider(),
         }
     }
-}
-
-/// Whether the user was signed out everywhere and has no account left, as after the deletion of a connector.
-/// The stored groups then give nothing, because a login would replace them.
-fn has_left(view: &View<'_>, user: &str) -> bool {
-    view.state.management().locks().get(user).is_some_and(was_locked)
-        && view.state.people().find_person(user).is_ok_and(|person| person.accounts.is_empty())
 }
 
 fn policies_of<'a>(view: &View<'a>, scope: RoleScope<'_>) -> Vec<&'a Policy> {
@@ -267,7 +218,7 @@ impl<'a> ClusterAccess<'a> {
             }
         }
         for member in &facts.members {
-            if uses_built_in_provider && has_left(view, &member.principal) {
+            if uses_built_in_provider && view.state.has_left(&member.principal) {
                 continue;
             }
             for group in member.groups.iter().filter(|group| expansion.includes(group)) {
@@ -328,7 +279,10 @@ impl<'a> ClusterAccess<'a> {
     }
 
     pub(super) fn row(&self, entry: &Entry<'_>, filter: &RowFilter) -> Option<AccessRow> {
-        if !filter.admits(entry) {
+        let holder = entry.bound.map_or(entry.principal, |bound| bound.holder);
+        if !filter.admits_role(entry.bound.map(|bound| bound.role))
+            || !filter.admits_row(entry.principal, holder)
+        {
             return None;
         }
 
@@ -346,7 +300,7 @@ impl<'a> ClusterAccess<'a> {
         if UserName::is_user(entry.principal) {
             self.add_user(&mut row);
             // Judging all users of an export would cost more than the export.
-            if !filter.principals.is_empty()
+            if filter.principals().is_some()
                 && entry.bound.is_some()
                 && row.remedy.is_empty()
                 && !Judge::new(self.view.state).meant(entry.principal).is_empty()
@@ -368,7 +322,7 @@ impl<'a> ClusterAccess<'a> {
 
     fn add_role(&self, row: &mut AccessRow, bound: Bound<'_>) {
         bound.role.clone_into(&mut row.role);
-        row.resource = bound.resource_text();
+        row.resource = resource_text(&bound.resource.project, &bound.resource.repo);
         bound.source().name().clone_into(&mut row.source);
         if bound.holder != row.principal {
             self.add_membership(row, bound.holder);
@@ -386,17 +340,7 @@ impl<'a> ClusterAccess<'a> {
             row.ends_at = ends.into_iter().flatten().max_by_key(|end| end.seconds);
         }
 
-        // No policy applies to Muster itself.
-        let needs_policy = self.scope != RoleScope::Muster
-            && [Source::Policy, Source::Person].contains(&bound.source());
-        if bound.role == ADMIN && needs_policy && row.policy.is_empty() {
-            ReviewFinding::AdminOutsidePolicy.add_to(row);
-        }
-        // Muster has this binding from the start, like pachd, but has no projects.
-        let has_no_effect = self.scope == RoleScope::Muster && bound.role == "projectCreator";
-        if bound.holder == ALL_CLUSTER_USERS && !has_no_effect {
-            ReviewFinding::AllUsers.add_to(row);
-        }
+        add_findings_of_role(row, bound.holder, bound.source());
     }
 
     fn add_membership(&self, row: &mut AccessRow, group: &str) {

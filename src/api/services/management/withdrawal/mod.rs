@@ -39,7 +39,12 @@ pub(super) async fn withdraw(
     let server = service.server;
     let is_dry_run = request.dry_run;
     let rehearse = move |run: &mut DryRun<'_>| {
-        let view = View { server, search: run.search, state: run.before, now: run.now };
+        let view = View {
+            open_connector: &|it| server.open_connector(it),
+            search: run.search,
+            state: run.before,
+            now: run.now,
+        };
         let mut plan = match (&request.close, request.user.is_empty()) {
             (None, false) => address::plan(&view, &request)?,
             (Some(filter), true) if request.successor.is_empty() => closing::plan(&view, filter)?,

@@ -3,13 +3,17 @@
 use std::mem;
 
 use futures::{StreamExt as _, stream};
+use muster_base::calendar::{Period, Zone};
 use muster_proto::v1::{
     AccessGap, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
 };
+use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::rpcs;
+use muster_views::fleet::rfc3339;
 use muster_views::review::{
-    csv_line, csv_start, finding_text, gap_name, incomplete_text, source_text, token_expiry,
+    csv_line, csv_start, finding_text, gap_name, history_text, incomplete_text, source_text,
+    token_expiry,
 };
 use tonic::{Code, Status};
 
@@ -18,9 +22,10 @@ use super::{Button, Page, api, cluster_row, listed, review_by_person};
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::pages::PAGE_SIZE;
+use crate::console::pages::audit::time_input;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Tone, count, or_dash, sentence};
+use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence};
 use crate::console::{Outcome, download};
 
 pub(super) const PATH: &str = "/console/review";
@@ -35,11 +40,22 @@ const FILTERS: &[Filter] = &[
     Filter { name: "role", label: "Role", example: "clusterAdmin" },
     Filter { name: "text", label: "Cluster", example: "Part of an ID" },
     Filter { name: "selector", label: "Labels", example: "tier=production" },
+    Filter { name: "project", label: "Project", example: "default" },
+    Filter { name: "repo", label: "Repo", example: "images" },
+    Filter { name: "since", label: "Since (UTC)", example: "2030-03-01" },
+    Filter { name: "until", label: "Until (UTC)", example: "2030-04-01" },
 ];
 
-fn request(context: &RequestContext) -> ListAccessRequest {
+fn request(context: &RequestContext) -> Result<ListAccessRequest, Status> {
     let principal = context.get("principal").trim();
-    ListAccessRequest {
+    let [since, until] = ["since", "until"].map(|name| time_input(context.get(name).trim()));
+    let now = context.server.now().to_proto().unwrap_or_default();
+    let period = Period::past_in(since?, until?, now, Zone::default());
+    Ok(ListAccessRequest {
+        since: period.start,
+        until: period.end,
+        project: context.get("project").trim().to_owned(),
+        repo: context.get("repo").trim().to_owned(),
         filter: Some(ClusterFilter {
             text: context.get("text").trim().to_owned(),
             selector: context.get("selector").trim().to_owned(),
@@ -54,7 +70,7 @@ fn request(context: &RequestContext) -> ListAccessRequest {
             .collect(),
         findings_only: !context.get("findings").is_empty(),
         ..ListAccessRequest::default()
-    }
+    })
 }
 
 fn command(context: &RequestContext, request: &ListAccessRequest) -> Command {
@@ -64,18 +80,26 @@ fn command(context: &RequestContext, request: &ListAccessRequest) -> Command {
         (false, true) => "access describe --findings",
         (false, false) => "access describe",
     };
-    let command = muster(words)
+    let members = if request.collapse_groups { "" } else { " --members" };
+    let command = muster(&format!("{words}{members}"))
         .flag("--role", &request.roles.join(","))
         .flag("--text", context.get("text").trim())
-        .flag("--selector", context.get("selector").trim());
+        .flag("--selector", context.get("selector").trim())
+        .flag("--project", &request.project)
+        .flag("--repo", &request.repo)
+        .flag("--since", &rfc3339(request.since))
+        .flag("--until", &rfc3339(request.until));
     request.principals.iter().fold(command, |command, principal| command.argument(principal))
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
-    let mut request = ListAccessRequest { collapse_groups: true, ..request(context) };
+    // The page of a group is about its members.
+    let is_group = context.get("principal").trim().starts_with(GROUP_PREFIX);
+    let collapse_groups = context.get("members").is_empty() && !is_group;
+    let mut request = ListAccessRequest { collapse_groups, ..request(context)? };
     let from = context.get("from");
-    let is_by_person =
-        request.principals.is_empty() && context.get("view").is_empty() && from.is_empty();
+    let of_rows = ["principal", "view", "from", "members", "project", "repo", "since", "until"];
+    let is_by_person = of_rows.into_iter().all(|name| context.get(name).trim().is_empty());
     if !is_by_person {
         request.page_size = PAGE_SIZE;
     }
@@ -102,6 +126,15 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let (text, findings) =
         if request.findings_only { ("All roles", "") } else { ("Only findings", "1") };
     page.buttons.push(Button { text, url: link(PATH, "findings", findings), style: Style::Plain });
+    if request.principals.is_empty() {
+        let (text, members) =
+            if collapse_groups { ("Show members", "1") } else { ("Hide members", "") };
+        page.buttons.push(Button {
+            text,
+            url: link(PATH, "members", members),
+            style: Style::Plain,
+        });
+    }
     page.offer(
         rpcs::MANAGEMENT_REFRESH_ACCESS,
         Style::Plain,
@@ -154,7 +187,10 @@ fn summary(context: &RequestContext, first: &ListAccessResponse) -> String {
     if let Some(warning) = first.warnings.first() {
         return sentence(warning);
     }
-    let clusters = count(first.clusters - first.incomplete, "cluster");
+    let clusters = count(first.clusters.saturating_sub(first.incomplete), "cluster");
+    if let Some(text) = history_text(first) {
+        return format!("Complete for {clusters}. {text}");
+    }
     match first.oldest_read_at {
         None => format!("Complete for {clusters}"),
         oldest => {
@@ -170,7 +206,12 @@ fn roles(context: &RequestContext, rows: &[AccessRow]) -> Section {
         if !row.role.is_empty() {
             role = format!("{} on {}", row.role, row.resource);
         }
-        let finding = findings_cell(row.findings.iter());
+        let finding = match findings_cell(row.findings.iter()) {
+            Cell::State(badge, text) if !row.remedy.is_empty() => {
+                Cell::State(badge, format!("{text} Run: {}", row.remedy))
+            }
+            cell => cell,
+        };
         let texts = [
             role,
             row.cluster.clone(),
@@ -189,7 +230,11 @@ fn roles(context: &RequestContext, rows: &[AccessRow]) -> Section {
             column("Cluster"),
             optional("Through"),
             optional("Source"),
-            optional("State"),
+            if rows.iter().any(|row| row.held_from.is_some()) {
+                column("Held")
+            } else {
+                optional("State")
+            },
             column("Finding"),
         ],
         rows: rows.iter().map(row).collect(),
@@ -200,7 +245,12 @@ fn roles(context: &RequestContext, rows: &[AccessRow]) -> Section {
 
 pub(super) fn activity(context: &RequestContext, row: &AccessRow) -> String {
     let expiry = token_expiry(row);
-    if row.locked_at.is_some() {
+    if row.held_from.is_some() {
+        let until = row
+            .held_until
+            .map_or("now".to_owned(), |end| Time::minute(Some(end)).text().to_owned());
+        format!("From {} until {until}", Time::minute(row.held_from).text())
+    } else if row.locked_at.is_some() {
         format!("Locked {}", context.relative(row.locked_at).text())
     } else if row.last_login_at.is_some() {
         format!("Signed in {}", context.relative(row.last_login_at).text())
@@ -209,7 +259,11 @@ pub(super) fn activity(context: &RequestContext, row: &AccessRow) -> String {
     } else if expiry.is_empty() {
         String::new()
     } else {
-        format!("Tokens expire: {expiry}")
+        if row.tokens_without_expiry > 0 {
+            "Tokens never expire".to_owned()
+        } else {
+            format!("Tokens expire {}", Time::minute(row.tokens_expire_at).text())
+        }
     }
 }
 
@@ -248,8 +302,13 @@ pub(super) async fn section(
         return Ok(Section::needs_role("Roles at Muster and the clusters", "accessViewer"));
     }
     let first_principal = principals.first().cloned().unwrap_or_default();
-    let request =
-        ListAccessRequest { principals, filter, page_size: PAGE_SIZE, ..Default::default() };
+    let request = ListAccessRequest {
+        principals,
+        filter,
+        page_size: PAGE_SIZE,
+        collapse_groups: true,
+        ..Default::default()
+    };
     let found = api(context).list_access(request).await?.into_inner();
 
     let mut section = roles(context, &found.rows);
@@ -265,7 +324,7 @@ pub(super) async fn section(
 }
 
 pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
-    let start = (api(context), Some(request(context)));
+    let start = (api(context), Some(request(context)?));
     let pages = stream::try_unfold(start, |(mut api, request)| async move {
         let Some(request) = request else { return Ok::<_, Status>(None) };
         let page = api.list_access(request.clone()).await?.into_inner();

@@ -1,0 +1,185 @@
+//! The past of the access review. A *fact*, such as a role or a membership, holds in a *scope*, which is a
+//! cluster or Muster itself.
+//!
+//! Only changes are stored. They are read backward from the present: a fact without a change has held since the
+//! history began. For a cluster's roles and groups, the present is its access report. All other facts are
+//! *observed* by the leader, and the scope keeps the set of those that hold.
+
+pub mod facts;
+mod scope;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use muster_log::{
+    AccessFact, AccessHistoryPart, AccessHistoryState, RecordAccessFacts, Rejection, UnrecordedTime,
+};
+use muster_types::v1::AccessFacts;
+
+pub use self::scope::ScopeHistory;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::level::Feature;
+use crate::{LogTime, State, limits, owner};
+
+/// The scope of Muster itself. No cluster has this ID.
+pub const OWN_SCOPE: &str = "";
+/// The leader writes at least this often, so that a longer pause shows an outage of Muster.
+pub const RECORD_INTERVAL_MAX: Duration = Duration::from_mins(25);
+/// Agents read their clusters only once in this time, so a shorter outage hides nothing.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
+
+#[derive(Clone, Debug, Default)]
+pub struct AccessHistory {
+    state: AccessHistoryState,
+    scopes: OrdMap<String, ScopeHistory>,
+}
+
+impl AccessHistory {
+    /// None until the leader has first recorded something.
+    pub fn started(&self) -> Option<LogTime> {
+        self.state.started().known()
+    }
+
+    pub fn recorded(&self) -> LogTime {
+        self.state.recorded()
+    }
+
+    /// The outages of Muster, and what restores have lost.
+    pub fn unrecorded(&self) -> &[UnrecordedTime] {
+        &self.state.unrecorded
+    }
+
+    pub fn get(&self, scope: &str) -> Option<&ScopeHistory> {
+        self.scopes.get(scope)
+    }
+
+    pub fn scopes(&self) -> impl Iterator<Item = (&str, &ScopeHistory)> {
+        self.scopes.iter().map(|(id, scope)| (id.as_str(), scope))
+    }
+
+    pub(super) fn note_unrecorded(&mut self, after: LogTime, until: LogTime) {
+        if self.started().is_none() || after >= until {
+            return;
+        }
+        let all = &mut self.state.unrecorded;
+        all.push(UnrecordedTime::default().with_after(after).with_until(until));
+        all.sort_by_key(|it| it.after_us);
+        if all.len() > limits::UNRECORDED_TIMES_MAX {
+            let oldest = all.remove(0);
+            if let Some(next) = all.first_mut() {
+                *next = UnrecordedTime {
+                    after_us: oldest.after_us,
+                    until_us: next.until_us.max(oldest.until_us),
+                };
+            }
+        }
+    }
+
+    /// Records that a cluster's report is replaced or deleted.
+    pub(super) fn note_report(
+        &mut self,
+        cluster: &str,
+        old: Option<AccessFacts>,
+        new: &AccessFacts,
+        now: LogTime,
+    ) {
+        let share = self.share_of(cluster);
+        let Some(scope) = self.scope_mut(cluster) else { return };
+        // The first report is the present, and needs no copy.
+        if old.is_none() && scope.reported_from == LogTime::NEVER {
+            scope.reported_from = now;
+            return;
+        }
+
+        scope.reported_from = scope.reported_from.known().unwrap_or(scope.complete_from);
+        let old: BTreeSet<AccessFact> = old.iter().flat_map(facts::of_report).collect();
+        let new: BTreeSet<AccessFact> = facts::of_report(new).collect();
+        old.difference(&new).for_each(|fact| scope.push(fact.clone(), false, now));
+        new.difference(&old).for_each(|fact| scope.push(fact.clone(), true, now));
+        scope.trim(share, LogTime::NEVER);
+    }
+
+    fn scope_mut(&mut self, id: &str) -> Option<&mut ScopeHistory> {
+        let started = self.started()?;
+        Some(self.scopes.entry(id.to_owned()).or_insert_with(|| ScopeHistory::new(started)))
+    }
+
+    fn share_of(&self, scope: &str) -> usize {
+        if scope == OWN_SCOPE {
+            return limits::OWN_HISTORY_BYTES_MAX;
+        }
+        (limits::HISTORIES_BYTES_MAX / self.scopes.len().max(1)).min(limits::HISTORY_BYTES_MAX)
+    }
+
+    pub(super) fn record(&self) -> Option<AccessHistoryState> {
+        self.started().map(|_| self.state.clone())
+    }
+
+    pub(super) fn parts(&self) -> impl Iterator<Item = AccessHistoryPart> + Send + '_ {
+        self.scopes.iter().flat_map(|(id, scope)| scope.parts(id))
+    }
+
+    pub(super) fn load(
+        &mut self,
+        state: Option<AccessHistoryState>,
+        parts: Vec<AccessHistoryPart>,
+    ) {
+        if let Some(state) = state {
+            self.state = state;
+        }
+        for part in parts {
+            self.scopes.entry(part.cluster.clone()).or_default().load(part);
+        }
+    }
+
+    pub(super) fn items(&self) -> usize {
+        usize::from(self.started().is_some()) + self.scopes.len()
+    }
+}
+
+impl ReplicatedCommand for RecordAccessFacts {
+    type Owner = owner::Management;
+    type Reply = ();
+
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// The history is bounded, and must not have holes because a disk is nearly full.
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
+        state.require(Feature::AccessHistory)?;
+        let now = state.time;
+        let expired = now - Duration::from_secs(state.audit.retention().seconds);
+        let history = &mut state.management.history;
+
+        if now - history.recorded() > PAUSE_MAX {
+            history.note_unrecorded(history.recorded(), now);
+        }
+        history.state.set_started(history.started().unwrap_or(now));
+        history.state.set_recorded(now);
+        for observed in &self.scopes {
+            if let Some(scope) = history.scope_mut(&observed.cluster) {
+                scope.observe(observed, now);
+            }
+        }
+
+        history.state.unrecorded.retain(|it| it.until() >= expired);
+        for (id, scope) in &history.scopes.clone() {
+            let share = history.share_of(id);
+            if scope.has_only_expired(expired) && state.fleet.get(id).is_none() && id != OWN_SCOPE {
+                history.scopes.remove(id);
+            } else if scope.has_excess(share, expired)
+                && let Some(scope) = history.scopes.get_mut(id)
+            {
+                scope.trim(share, expired);
+            }
+        }
+        Ok(())
+    }
+}
