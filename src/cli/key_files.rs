@@ -10,10 +10,9 @@ use muster_text::file_name;
 
 use crate::output::Failure;
 
-/// Where `muster init`, `create-secrets`, `muster install` and the chart put the backup key.
-const USUAL_BACKUP_KEY_FILES: [&str; 4] = [
+/// Where `muster init`, `muster install` and the chart put the backup key.
+const USUAL_BACKUP_KEY_FILES: [&str; 3] = [
     "installation/keys/backup-key",
-    "muster-secrets/backup-key",
     "/etc/muster/backup-key",
     "/etc/muster/backup-keys/backup-key",
 ];

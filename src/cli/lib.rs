@@ -63,6 +63,7 @@ pub enum Command {
     Config(contexts::Config),
     Init(Box<installation::Init>),
     Install(installation::Install),
+    InstallSecrets(installation::InstallSecrets),
     Bundle(installation::Pack),
     Connect(create_context::Connect),
     Login(login::Login),
@@ -121,6 +122,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         }
         Command::Init(command) => command.run(&invocation.environment),
         Command::Install(command) => block_on(command.run()),
+        Command::InstallSecrets(command) => command.run(),
         Command::Bundle(command) => command.run(),
         Command::Login(command) => block_on(command.run(&invocation)),
         Command::Logout(command) => block_on(command.run(&invocation)),

@@ -219,6 +219,12 @@ settings! {
         "Identifies the template of the Kubernetes pod, so that the check before an upgrade knows \
          which pods it restarts. The Helm chart sets it.",
     ),
+    AGENT_IMAGE = single(
+        "agent-image",
+        "IMAGE",
+        "",
+        "Container image that `muster cluster enroll` and the console give to agents. The Helm chart sets it.",
+    ),
     FINALIZE_AFTER = single(
         "finalize-after",
         "DURATION",

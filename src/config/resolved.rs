@@ -40,6 +40,7 @@ pub struct Config {
     pub drill: bool,
     pub pod_uid: Option<String>,
     pub pod_revision: Option<String>,
+    pub agent_image: Option<String>,
     pub node: Option<String>,
     /// The issuer that may replace one that clusters use.
     pub new_issuer: Option<String>,

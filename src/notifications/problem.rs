@@ -44,10 +44,8 @@ const CHECK_COMMON_CAUSE: &str = "The clusters reach Muster, but report a failur
     in common, such as their issuer, its certificate or their storage.";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
     the connector, and set it with muster connector update.";
-const RENEW_CERTIFICATE: &str = "Renew the certificate with muster tls renew, or with create-secrets \
-    --renew for the Helm chart, and install the new files. The replica reloads it.";
-const RENEW_ALL: &str = "Renew the certificates with muster tls renew, or with create-secrets \
-    --renew for the Helm chart, and install the new files. muster status lists them.";
+const RENEW_CERTIFICATE: &str = "Renew the certificate with muster tls renew, and install the new files. The replica reloads it.";
+const RENEW_ALL: &str = "Renew the certificates with muster tls renew, and install the new files. muster status lists them.";
 const RENEW_PUBLIC_CERTIFICATE: &str = "Install a new certificate where TLS is terminated, such as at the \
     proxy or the load balancer. If muster init has issued it, get it with muster tls renew.";
 const REPLACE_CA: &str = "A CA cannot be renewed. Create a new one with muster tls init, and let all \

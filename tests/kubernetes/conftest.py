@@ -11,6 +11,7 @@ pytest.register_assert_rewrite("guide", "release", "members")
 import guide
 from provider import Provider
 from release import Release
+from rendering import load
 
 from cluster import MUSTER, VERSION, Cluster
 
@@ -34,7 +35,9 @@ def shared_release(cluster, provider):
     with contextlib.closing(Release(cluster, guide.NAMESPACE)) as release:
         guide.write_files(release, provider)
         try:
-            guide.install(release, guide.commands("## Install"))
+            guide.install(release, guide.commands(guide.INSTALL, guide.START))
+            release.values = load(release.read(guide.VALUES))
+            release.kubectl("config", "set-context", "--current", "--namespace", release.namespace)
         except AssertionError as error:
             error.add_note(release.describe())
             raise

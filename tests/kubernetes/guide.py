@@ -1,4 +1,4 @@
-"""The steps of docs/guides/kubernetes.md, with the files and commands that the page has."""
+"""The steps of docs/get-started.md and of other guides, with the files and commands that the pages have."""
 
 import json
 import re
@@ -14,6 +14,9 @@ from cluster import until
 NAMESPACE = "enterprise"
 HOST = "muster.example"
 PROXY = "pachyderm-proxy"
+START = ROOT / "docs/get-started.md"
+INSTALL = "## Install Muster"
+VALUES = "installation/values.yaml"
 RECOVERY = ROOT / "docs/runbooks/recovery.md"
 UPGRADE = ROOT / "docs/guides/upgrade.md"
 
@@ -31,25 +34,15 @@ def commands(heading, page=GUIDE):
     return re.findall(r"(?m)^\$ (.*)", text)
 
 
-def enrollment_step(start):
-    """The printed step of an enrollment that starts with this text, with the cluster's URL filled in."""
-    steps = blocks("## Enroll a cluster", "text", ROOT / "docs/guides/management.md")
-    (step,) = (it.strip() for it in steps if it.startswith(start))
-    return step.replace("CLUSTER_URL", "https://payroll.example")
-
-
 def run(release, command):
     print(f"\n$ {command}", end="", flush=True)
     return release.run("bash", "-o", "pipefail", "-c", command)
 
 
 def write_files(release, provider):
-    """Writes the files of "Install". The test has its own provider, and only one node."""
-    values, connectors = blocks("## Install", "yaml")
-    release.values = load(values)
-    assert release.values.pop("nodeSpread") == "required"
-    release.write("muster.yaml", yaml.dump(release.values))
-    release.write("connectors.yaml", connectors.replace(load(connectors)[0]["config"]["issuer"], provider.issuer))
+    """Writes the connector of the guide, with the test's own provider."""
+    (connector,) = blocks(INSTALL, "yaml", START)
+    release.write("connector.yaml", connector.replace(load(connector)["config"]["issuer"], provider.issuer))
     (release.folder / "deploy").symlink_to(ROOT / "deploy")
 
 
@@ -68,7 +61,7 @@ def curl(release):
     """The start of a command that reaches the guide's host name at the load balancer."""
     address = release.service_address(PROXY)
     command = ["curl", "--silent", "--show-error", "--max-time", "120", "--fail-with-body"]
-    return [*command, "--cacert", "muster-secrets/tls/api-ca.crt", "--resolve", f"{HOST}:443:{address}"]
+    return [*command, "--cacert", "installation/tls/api-ca.crt", "--resolve", f"{HOST}:443:{address}"]
 
 
 def sign_in(release):
@@ -122,7 +115,7 @@ def read_root_token(release):
 
 def go_back_to(release, backup):
     """Runs the commands for Kubernetes in "Restore a group", with the values that the release has now."""
-    release.write("muster.yaml", yaml.dump({name: it for name, it in release.values.items() if name != "restore"}))
+    release.write(VALUES, yaml.dump({name: it for name, it in release.values.items() if name != "restore"}))
     for step in commands("## Restore a group", RECOVERY):
         if step.startswith(("kubectl", "helm")) and "get secret" not in step:
             run(release, step.replace("=latest", f"={backup}"))

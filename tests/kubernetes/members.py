@@ -51,7 +51,7 @@ class Members:
 
     def add_cluster(self, name):
         """Fails until the license and the root token of the values are applied."""
-        metadata = [("authn-token", self.release.read("muster-secrets/keys/root-token"))]
+        metadata = [("authn-token", self.release.read("installation/root-token").strip())]
         request = encode({1: name, 2: f"grpc://{name}.example:30650", 3: f"secret-{name}"})
         with self.connect() as channel:
             try:

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 
 import grpc
-from rendering import CHART, ROOT, load
+from rendering import CHART, load
 
 from cluster import MUSTER, REPOSITORY, TIMEOUT_S, until
 
@@ -26,7 +26,7 @@ class Release:
         self.helm_binary = "helm"
         self.chart = CHART
         self.values = {"image": {"repository": REPOSITORY, "pullPolicy": "Never"}}
-        self.certificate = "muster-secrets/tls/muster-0/api.crt"
+        self.certificate = "installation/tls/muster-0/api.crt"
         self.has_failed = False
 
         # Several tests use the namespace of the guide, one after the other.
@@ -93,8 +93,14 @@ class Release:
     def create(self, resource):
         self.kubectl("create", "-f", "-", text=json.dumps(resource))
 
-    def create_secrets(self, *arguments):
-        return self.run(ROOT / "deploy/helm/create-secrets", "--namespace", self.namespace, *arguments)
+    def init(self, *arguments, host="muster.example"):
+        self.run(MUSTER, "init", "--kubernetes", "--url", f"https://{host}", "--namespace", self.namespace, *arguments)
+
+    def create_secrets(self, *arguments, host="muster.example"):
+        """Installs the Secrets of the release's directory, which it first creates if necessary."""
+        if not (self.folder / "installation").exists():
+            self.init(host=host)
+        return self.run(MUSTER, "install-secrets", "installation", *arguments)
 
     def issue_license(self):
         """Returns the chart's values under `license`, from a new authority."""
@@ -196,7 +202,7 @@ class Release:
 
     def command(self, *arguments):
         """A command of `muster` that connects through the Service."""
-        files = ["--server-cert", self.certificate, "--token-file", "muster-secrets/keys/root-token"]
+        files = ["--server-cert", self.certificate, "--token-file", "installation/root-token"]
         return [MUSTER, *arguments, "--address", f"grpcs://{self.service_address()}:31650", *files]
 
     def command_in(self, pod, *arguments):

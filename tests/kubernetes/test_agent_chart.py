@@ -36,6 +36,8 @@ tolerations: [{{key: system, operator: Exists}}]
 affinity: {{podAffinity: {{}}}}
 extraEnv: [{{name: MUSTER_AGENT_INTERVAL, value: 1m}}]
 """)
+# test_enrollment.py has these.
+NEED_A_CLUSTER = [("credentials", "enrollmentToken"), ("credentials", "rootToken"), ("server", "caCert"), ("pachd", "tlsSecret")]
 REQUIRED_FOR_ENROLLMENT = [("enrollment", "id"), ("enrollment", "url"), ("server", "address")]
 
 
@@ -84,7 +86,7 @@ def test_one_restricted_pod_keeps_its_record():
 def test_every_value_changes_the_result():
     complete = agent(ALL_VALUES)
     for path, _ in leaves(load((CHART / "values.yaml").read_text())):
-        if path not in [("image", "tag"), ("url",)]:
+        if path not in [("image", "tag"), ("url",), *NEED_A_CLUSTER]:
             values = copy.deepcopy(ALL_VALUES)
             del functools.reduce(dict.get, path[:-1], values)[path[-1]]
             if path in REQUIRED_FOR_ENROLLMENT:
@@ -124,6 +126,7 @@ def test_an_enrollment_has_one_url():
         ("pachd: {address: ''}", "address"),
         ("probes: {disable: [logins]}", "disable"),
         ("url: payroll.example", "url"),
+        ("credentials: {enrollmentToken: a}", "with Argo CD or helm template, use credentials.existingSecret"),
     ],
 )
 def test_wrong_values_are_rejected(values, message):

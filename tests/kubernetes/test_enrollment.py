@@ -1,5 +1,6 @@
-"""An agent enrolls a stand-in for pachd at the guide's installation, as docs/guides/management.md describes."""
+"""An agent enrolls a stand-in for pachd at the guide's installation, as docs/get-started.md describes."""
 
+import base64
 import contextlib
 import re
 import secrets
@@ -8,11 +9,10 @@ import guide
 import pytest
 from pachd import Pachd
 from provider import USER
-from rendering import ROOT
+from rendering import ROOT, load
 
 from cluster import until
 
-PAGE = ROOT / "docs/guides/management.md"
 AGENT = "muster-agent-0"
 CLAIM = f"pvc/record-{AGENT}"
 
@@ -44,21 +44,58 @@ def muster(installation, *arguments):
     return installation.run(*installation.command(*arguments))
 
 
-def enroll(installation, release):
-    create_token = guide.commands("## Enroll a cluster", PAGE)[0]
-    install_agent = guide.enrollment_step("helm install").replace("IMAGE", "images.example/muster")
+def create_pachd_deployment(release, tls_secret="muster-agent-ca"):
+    """What the agent's chart reads of Pachyderm's chart."""
+    token = {"name": "AUTH_ROOT_TOKEN", "valueFrom": {"secretKeyRef": {"name": "own-name", "key": "root-token"}}}
+    pod = {
+        "containers": [{"name": "pachd", "image": "none", "env": [{"name": "A", "value": "b"}, token]}],
+        "volumes": [{"name": "pachd-tls-cert", "secret": {"secretName": tls_secret}}],
+    }
+    template = {"metadata": {"labels": {"app": "pachd"}}, "spec": pod}
+    spec = {"replicas": 0, "selector": {"matchLabels": {"app": "pachd"}}, "template": template}
+    release.create({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "pachd"}, "spec": spec})
 
-    guide.run(installation, f"kubectl exec muster-0 -- {create_token}")
-    release.write("enrollment-token", installation.read("enrollment-token"))
-    release.write("root-token", secrets.token_hex(32) + "\n")
-    release.write("ca.crt", installation.read("muster-secrets/tls/api-ca.crt"))
-    (release.folder / "deploy").symlink_to(ROOT / "deploy")
 
-    guide.run(release, f"kubectl config set-context --current --namespace {release.namespace}")
-    guide.run(release, guide.enrollment_step("secret="))
-    guide.run(release, guide.enrollment_step("kubectl create secret generic muster-agent"))
+def write_files(installation, release, *flags):
+    """Returns the printed command that installs the agent."""
+    out = release.folder / "files"
+    enroll = ["cluster", "enroll", "payroll", "--url=https://payroll.example", f"--namespace={release.namespace}"]
+    printed = muster(installation, *enroll, f"--out={out}", *flags)
+    values = (out / "agent.yaml").read_text()
+    assert load(values)["server"]["caCert"] == installation.read("installation/tls/api-ca.crt")
+
     # Pods cannot resolve the guide's host name, so the agent gets the address of Muster's Service.
-    guide.run(release, install_agent.replace(f"{guide.HOST}:443", f"pach-enterprise.{guide.NAMESPACE}:31650"))
+    (out / "agent.yaml").write_text(values.replace(f"{guide.HOST}:443", f"pach-enterprise.{guide.NAMESPACE}:31650"))
+    if not (release.folder / "deploy").exists():
+        (release.folder / "deploy").symlink_to(ROOT / "deploy")
+    return re.search(r"(helm upgrade --install .*) &&", printed)[1]
+
+
+def stored(release, key):
+    return base64.b64decode(release.field("secret/muster-agent-enrollment", f".data.{key}")).decode()
+
+
+def test_the_chart_keeps_the_root_token_and_pachds_certificate(installation, release):
+    def refusal(command):
+        return release.attempt("bash", "-c", command).stderr
+
+    install = write_files(installation, release)
+    assert "has no Deployment pachd" in refusal(install)
+    create_pachd_deployment(release, tls_secret="own")
+    assert "--pachd-tls-secret own" in refusal(install)
+
+    release.kubectl("create", "secret", "generic", "own-name", "--from-literal=root-token=of-pachyderm")
+    guide.run(release, write_files(installation, release, "--pachd-tls-secret=own"))
+    console_secret = stored(release, "OAUTH_CLIENT_SECRET")
+    release.kubectl("delete", "secret", "own-name")
+    guide.run(release, write_files(installation, release, "--pachd-tls-secret=own"))
+    assert (stored(release, "root-token"), stored(release, "OAUTH_CLIENT_SECRET")) == ("of-pachyderm", console_secret)
+
+    release.write("wrong", secrets.token_hex(8))
+    given = f"--root-token-file={release.folder}/wrong"
+    guide.run(release, write_files(installation, release, "--pachd-tls-secret=own", given))
+    release.run(*release.helm("uninstall", "muster-agent"))
+    assert stored(release, "replaced-root-token") == "of-pachyderm"
 
 
 def check_login_and_lock(installation, pachd):
@@ -83,8 +120,10 @@ def lose_volume(release):
 
 
 def test_a_cluster_enrolls_itself_and_stays_enrolled(installation, release, pachd):
-    enroll(installation, release)
-    assert pachd.subjects_by_token[release.read("root-token").strip()] == "pach:root"
+    create_pachd_deployment(release)
+    guide.run(release, write_files(installation, release))
+    until("the agent", lambda: release.is_ready(AGENT))
+    assert pachd.subjects_by_token[stored(release, "root-token")] == "pach:root"
     check_login_and_lock(installation, pachd)
 
     lose_volume(release)

@@ -272,8 +272,7 @@ def test_an_ingress_has_tls_unless_that_is_turned_off():
     def rendered_with(**tls):
         return json.dumps(render({"ingress": {"enabled": True, "host": "login.example", "tls": tls}}))
 
-    with pytest.raises(RenderError, match="an Ingress needs"):
-        rendered_with()
+    assert '"tls": [{"hosts": ["login.example"]}]' in rendered_with()
     assert '"hosts": ["login.example"]' in rendered_with(secretName="login")
     assert '"hosts"' not in rendered_with(enabled=False)
 

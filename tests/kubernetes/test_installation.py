@@ -15,8 +15,10 @@ def release(installation):
     return installation
 
 
-def test_five_commands_lead_to_the_console(release):
-    assert len(guide.commands("## Install")) <= 5
+def test_the_guide_leads_to_the_console(release):
+    headings = ["## Build the image", guide.INSTALL, "## Sign in", "## Enroll a cluster"]
+    assert sum(len(guide.commands(heading, guide.START)) for heading in headings) <= 8
+    assert len(guide.START.read_text().split()) <= 900
     guide.sign_in(release)
     guide.run(release, "kubectl exec muster-0 -- muster status --wait 4m")
 
@@ -41,7 +43,7 @@ def test_an_upgrade_loses_no_heartbeat(release):
     with Members(release).register(), release.orderly_rollout():
         image = {"repository": REPOSITORY, "tag": "next"}
         # The ConfigMap for this CA does not exist yet when the check runs.
-        identity = release.values["identity"] | {"caCertificates": release.read("muster-secrets/tls/api-ca.crt")}
+        identity = release.values["identity"] | {"caCertificates": release.read("installation/tls/api-ca.crt")}
         release.upgrade(image=image, identity=identity, **guide.backup_values())
 
     assert identities(release.wait_voters(3)) == identities(before)

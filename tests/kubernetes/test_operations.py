@@ -138,9 +138,9 @@ def evict(release, pod):
 def install_with_pachyderms_values(release):
     """The certificate lacks the name of the Service, and comes without its CA."""
     release.kubectl("create", "secret", "generic", "pachyderm-auth", "--from-literal", "root-token=the-old-root-token")
-    release.create_secrets()
-    assert release.read("muster-secrets/keys/root-token") == "the-old-root-token"
-    assert "exists and is kept" in release.create_secrets()
+    release.create_secrets("--adopt")
+    assert release.read("installation/root-token") == "the-old-root-token\n"
+    assert "secret/muster is current" in release.create_secrets()
     release.kubectl("delete", "secret", "pachyderm-auth")
 
     release.run(MUSTER, "tls", "init", "--out", "public", "--replica", "a=enterprise.example")

@@ -32,7 +32,7 @@ def test_take_over_the_proxy(release):
     identity = ["get", "service/pachyderm-proxy", "--output", "jsonpath={.metadata.uid} {.spec.clusterIP}"]
     before = release.kubectl(*identity)
 
-    release.create_secrets("--host", "es.example")
+    release.create_secrets(host="es.example")
     licensing = release.issue_license()
     proxy = {"host": "es.example", "tls": {"enabled": True, "secretName": "muster-tls"}}
     release.upgrade(
@@ -49,7 +49,7 @@ def test_take_over_the_proxy(release):
     assert release.kubectl(*identity) == before
 
     address = before.split()[1]
-    authority = release.read("muster-secrets/tls/api-ca.crt")
+    authority = release.read("installation/tls/api-ca.crt")
     tls = ssl.create_default_context(cadata=authority)
 
     def get(port, path):

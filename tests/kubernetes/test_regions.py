@@ -13,7 +13,7 @@ from members import Members
 from provider import Provider
 from regions import REGIONS, ROUTER, S3_ENDPOINT, Cloud
 from release import SERVERS, TIMEOUT, Release, identities
-from rendering import REGIONS_GUIDE, guide_values
+from rendering import REGIONS_GUIDE, guide_values, load
 
 from cluster import until
 
@@ -29,7 +29,7 @@ class Group(Release):
     def __init__(self, cloud):
         super().__init__(cloud, guide.NAMESPACE)
         self.cloud = cloud
-        self.certificate = "muster-secrets/tls/muster-eu-0/api.crt"
+        self.certificate = "installation/tls/muster-eu-0/api.crt"
 
     @property
     def regions(self):
@@ -37,7 +37,7 @@ class Group(Release):
 
     def attempt_in(self, regions, heading):
         """Runs the commands of a section in these regions at once."""
-        self.write("muster.yaml", yaml.dump(self.values))
+        self.write(guide.VALUES, yaml.dump(self.values))
         script = "\n".join(guide.commands(heading, REGIONS_GUIDE))
         print(f"\n{time.strftime('%X')} {heading}: {', '.join(regions)}", end="", flush=True)
         with ThreadPoolExecutor() as pool:
@@ -133,9 +133,12 @@ def group(tmp_path_factory):
         group = Group(cloud)
         guide.write_files(group, provider)
         group.write("s3.env", "AWS_ACCESS_KEY_ID=made-up\nAWS_SECRET_ACCESS_KEY=made-up\n")
+        guide.run(group, *guide.commands("### Write the installation", REGIONS_GUIDE))
         # Each cluster has only one node.
-        group.values = guide_values(INSTALL, REGIONS_GUIDE) | {"nodeSpread": "preferred"}
-        group.values["backup"]["s3"]["endpoint"] = S3_ENDPOINT
+        group.values = load(group.read(guide.VALUES)) | {"nodeSpread": "preferred"}
+        group.values["backup"]["s3"] |= {"endpoint": S3_ENDPOINT, "region": "eu-west-1"}
+        group.values["backup"]["schedule"] = "0 */6 * * *"
+        del group.values["upgrade"]
         yield group
 
 
@@ -258,7 +261,8 @@ def test_one_region_becomes_three(group):
     group.destroy(*group.regions)
     group.cloud.empty_bucket()
     del group.values["group"]
-    group.create_secrets("--reuse")
+    group.write(guide.VALUES, yaml.dump(group.values))
+    group.create_secrets()
     group.start_upgrade()
     group.wait_rollout("eu")
 

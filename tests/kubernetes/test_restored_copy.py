@@ -59,8 +59,8 @@ def restored_copy(cluster, production, name, **settings):
         volume["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
         copy.create(volume | {"metadata": {"name": copy.namespace}, "status": None})
         try:
-            shutil.copytree(production.folder / "muster-secrets", copy.folder / "muster-secrets")
-            copy.create_secrets("--reuse")
+            shutil.copytree(production.folder / "installation", copy.folder / "installation")
+            copy.create_secrets("--namespace", copy.namespace, "--reuse")
             copy.upgrade(**production.values | ONE_REPLICA, restore={"backup": "latest"}, settings=settings)
             assert "member-1" in copy.run(*copy.command_in("muster-0", "cluster", "list"))
             yield copy

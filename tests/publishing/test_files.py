@@ -7,7 +7,7 @@ import os
 
 import pytest
 import yaml
-from project import MACHINES, ROOT, VERSION, contents, run
+from project import MACHINES, NATIVE, ROOT, VERSION, compile_program, contents, failure, run
 
 ARCHIVE = f"muster-{VERSION}-image.tar"
 
@@ -28,7 +28,6 @@ def test_all_formats_have_the_same_binary(release, tmp_path, name, machine):
     folder = tmp_path / f"muster-{VERSION}-linux-{name}"
     run("tar", "-xf", release / f"{folder.name}.tar.gz", "-C", tmp_path)
     assert run(f"qemu-{machine}", folder / "muster", "--version") == f"muster {VERSION}\n"
-    assert "--namespace" in run(folder / "create-secrets", "--help")
     assert contents(folder / "systemd") == contents(ROOT / "deploy/systemd")
     binary = (folder / "muster").read_bytes()
     digest = hashlib.sha256(binary).hexdigest()
@@ -94,3 +93,15 @@ def test_the_charts_use_the_published_image(release, image, helm, chart):
     rendered = run(helm, "template", "muster", package, "--kube-version", "1.34.0")
     pods = [item["spec"]["template"] for item in yaml.safe_load_all(rendered) if item and item["kind"] == "StatefulSet"]
     assert [container["image"] for pod in pods for container in pod["spec"]["containers"]] == [f"{image}:{VERSION}"]
+
+
+def test_one_command_builds_only_the_image(project, tmp_path):
+    script = project.root / "deploy/image"
+    assert "without a tag" in failure(script, "images.example/muster:1")
+
+    binary = compile_program(tmp_path / "program", NATIVE)
+    printed = run(script, "images.example/muster", binary)
+    assert f"docker://images.example/muster:{VERSION}" in printed
+    assert run(project.root / "target/static/muster", "--version") == f"muster {VERSION}\n"
+    image = json.loads(run("skopeo", "inspect", f"oci-archive:{project.root / 'target/static' / ARCHIVE}"))
+    assert image["Architecture"] == NATIVE

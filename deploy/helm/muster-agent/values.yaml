@@ -31,13 +31,20 @@ enrollment:
   consoleRedirect: ""
 
 credentials:
-  # The Secret with the keys enrollment-token and root-token. Without enrollment.id, it has the key credentials.json,
-  # which `muster cluster create` writes.
+  # With a token, the chart creates the Secret NAME-enrollment, and keeps it when it is uninstalled. For that, Helm must be
+  # able to read the namespace, which Argo CD and `helm template` cannot: use existingSecret there.
+  enrollmentToken: ""
+  # Default: the one that Pachyderm's chart gives pachd, or else the one of an earlier installation, or else a new one.
+  rootToken: ""
+  # Without enrollmentToken: the Secret with the keys enrollment-token and root-token. Without enrollment.id, it has the
+  # key credentials.json, which `muster cluster create` writes.
   existingSecret: muster-agent
 
 server:
   # For the enrollment: grpcs://HOST:PORT of Muster, as pachd and the agent reach it.
   address: ""
+  # With credentials.enrollmentToken: Muster's private CA as PEM. The chart also stores it for pachd, as NAME-ca.
+  caCert: ""
   # The key in that Secret with the CA certificates of Muster, such as ca.crt. Default: those of the image.
   caCertKey: ""
 
@@ -46,6 +53,8 @@ pachd:
   address: grpc://pachd-peer:30653
   # The key in that Secret with the CA certificates of pachd, such as cluster-ca.crt.
   caCertKey: ""
+  # With server.caCert: the Secret of pachd's own certificate, to which you add that CA.
+  tlsSecret: ""
 
 # Where users reach a cluster that you have enrolled by hand, for the probe `url`. Default: enrollment.url.
 url: ""

@@ -23,8 +23,8 @@ image:
   # Names of Secrets. Those in global.imagePullSecrets are added.
   pullSecrets: []
 
-# The Secret with data-key, bootstrap-token and join-token, from create-secrets or from your secret store. Default:
-# fullnameOverride.
+# The Secret with data-key, bootstrap-token and join-token, from `muster install-secrets` or from your secret store.
+# Default: fullnameOverride.
 existingSecret: ""
 # That Secret also has the key previous-data-key, for a rotation.
 previousDataKey: false
@@ -146,6 +146,7 @@ ingress:
   tls:
     # Default: true, except with the values of Pachyderm's chart. With false, passwords and tokens travel in plaintext.
     enabled: null
+    # Empty if the controller has the certificate from elsewhere, as AWS's load balancer does.
     secretName: ""
   # Without sharedPort, also route /console and /api. Both need auth, so license.key.
   webConsole: false
@@ -221,7 +222,7 @@ license:
   enterpriseSecret: {value: "", existingSecret: ""}
   # Public keys (PEM) of your own license authorities.
   publicKeys: []
-  # A Secret with one further public key as authority.pub, such as that of create-secrets --issue-license.
+  # A Secret with one further public key as authority.pub, such as that of `muster init`.
   publicKeySecret: ""
 
 # Applies once, to a new group, and needs license.key. Afterward, commands change the roles and connectors.
@@ -295,7 +296,7 @@ backup:
   # A PersistentVolumeClaim with ReadWriteMany.
   existingClaim: ""
   encryption:
-    # Encrypt whole backups, and decrypt them for a restore. create-secrets makes the key.
+    # Encrypt whole backups, and decrypt them for a restore. `muster init` makes the key.
     enabled: true
     # Has backup-key. Default: fullnameOverride with -backup.
     existingSecret: ""

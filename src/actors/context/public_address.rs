@@ -1,7 +1,9 @@
 //! The address at which users and clusters reach the shared port, through whatever is in front of it.
 
 use muster_base::net::address::Address;
+use muster_base::net::client_tls::TrustedRoots;
 use muster_base::net::failover::probe::{self, AddressProbe, Outcome};
+use muster_text::pem;
 
 use super::ServerContext;
 
@@ -19,6 +21,17 @@ impl ServerContext {
         let issuer =
             self.reader.with_local(|state| Some(state.identity().config()?.issuer.clone()));
         Address::of_url(issuer.as_ref().or(self.config.console_url.as_ref())?)
+    }
+
+    /// The CA of the shared port's certificate, if it lies beside that certificate.
+    pub fn public_ca(&self) -> Option<String> {
+        let Address::Tcp { host, .. } = self.public_address()? else { return None };
+        let files = self.config.shared_tls.as_ref()?;
+        let ca = pem::certificates_as_pem(&pem::read(&files.ca()?).ok()?).ok()?;
+        let chain = pem::certificates(&pem::read(&files.cert).ok()?).ok()?;
+        // On a host, a certificate of another CA lies in the same folder.
+        TrustedRoots::from_pem(ca.as_bytes()).ok()?.verify(&chain, &host).ok()?;
+        Some(ca)
     }
 
     /// `None` without a public address. A drill has that of the real group, and leaves it alone.

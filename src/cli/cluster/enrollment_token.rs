@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use muster_base::net::dial::TrustedCertificates;
 use muster_proto::v1::{
     CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
     RevokeEnrollmentTokenRequest,
@@ -13,7 +12,7 @@ use muster_proto::v1::{
 use muster_state::fleet::tiers::resembles_production;
 use muster_state::limits::ENROLLMENT_TOKEN_SECONDS_MAX;
 use muster_text::go_duration;
-use muster_views::enrollment::{AgentSetup, uses_text};
+use muster_views::enrollment::uses_text;
 use muster_views::management::attributes_text;
 use serde::Serialize;
 
@@ -87,32 +86,18 @@ impl EnrollmentTokens {
 struct CreatedTokenJson<'a> {
     token: TokenJson<'a>,
     secret: &'a str,
-    kubernetes_commands: [String; 2],
-    agent_command: String,
-    pachyderm_values: String,
 }
 
 impl Create {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let ttl = self.ttl.map(checked_ttl).transpose()?;
         let server = self.remote.connect(invocation).await?;
-        let Attributes { region, tier, label } = self.attributes;
-        no_match::warn_of_region_case(&server, &region).await;
-        if resembles_production(&tier) {
-            output::write_stderr_line(&format!(
-                "warning: only the tier production makes a loss critical, not the tier {tier}"
-            ));
-        }
-
         let token = EnrollmentToken {
             description: self.description,
             cluster: self.cluster.unwrap_or_default(),
-            region,
-            tier,
-            labels: label.into_iter().collect(),
             max_uses: self.uses,
             reusable: self.reusable,
-            ..EnrollmentToken::default()
+            ..self.attributes.token(&server).await
         };
         let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
         let response = server.call(server.management().create_enrollment_token(request)).await;
@@ -125,24 +110,16 @@ impl Create {
             failure
         })?;
         let token = created.token.unwrap_or_default();
-        let address = address_for_clusters(&server, created.shared_address);
-        let setup = AgentSetup {
-            cluster: &token.cluster,
-            server: &address,
-            issuer: &created.issuer,
-            has_private_ca: server.roots != TrustedCertificates::System,
-        };
         if self.remote.output == Format::Json {
-            let value = CreatedTokenJson {
-                token: token_json(&token),
-                secret: &created.secret,
-                kubernetes_commands: setup.kubernetes_commands(),
-                agent_command: setup.agent_command(),
-                pachyderm_values: setup.pachyderm_values(),
-            };
+            let value = CreatedTokenJson { token: token_json(&token), secret: &created.secret };
             return output::secret(&output::json_text(value));
         }
-        print_steps(&token, &setup);
+        // Standard output has only the token, for scripts.
+        output::write_stderr_line(&format!(
+            "enrollment token {} is valid until {}",
+            token.id,
+            whole_seconds(token.expires_at.as_ref())
+        ));
         output::secret(&format!("{}\n", created.secret))
     }
 }
@@ -156,20 +133,24 @@ fn checked_ttl(ttl: Duration) -> Result<prost_types::Duration, Failure> {
     ttl.try_into().map_err(|_| invalid())
 }
 
-/// The command itself may reach Muster through a port forward, or run in one of its pods.
-fn address_for_clusters(server: &Server, shared_address: String) -> String {
-    if shared_address.is_empty() { server.address.to_string() } else { shared_address }
-}
-
-/// Standard output has only the token, for scripts.
-fn print_steps(token: &EnrollmentToken, setup: &AgentSetup<'_>) {
-    output::write_stderr_line(&format!(
-        "enrollment token {} is valid until {}",
-        token.id,
-        whole_seconds(token.expires_at.as_ref())
-    ));
-    output::write_stderr(&setup.steps_text());
-    output::write_stderr("\n");
+impl Attributes {
+    /// A token that gives clusters these attributes. Warns of probable typing errors.
+    pub(super) async fn token(&self, server: &Server) -> EnrollmentToken {
+        let Attributes { region, tier, label } = self;
+        no_match::warn_of_region_case(server, region).await;
+        if resembles_production(tier) {
+            output::write_stderr_line(&format!(
+                "warning: only the tier production makes a loss critical, not the tier {tier}"
+            ));
+        }
+        EnrollmentToken {
+            region: region.clone(),
+            tier: tier.clone(),
+            labels: label.iter().cloned().collect(),
+            max_uses: 1,
+            ..EnrollmentToken::default()
+        }
+    }
 }
 
 #[derive(Serialize)]

@@ -8,6 +8,7 @@ pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod effects;
 pub mod enroll;
+mod enrollment_files;
 pub(crate) mod enrollment_token;
 pub mod event;
 pub(crate) mod events;
@@ -49,7 +50,11 @@ pub(crate) enum Cluster {
     /// Print the health of a cluster with its reason, its recent heartbeats and events, and all
     /// properties.
     Describe(describe::Describe),
-    /// Register a new or existing cluster, activate its auth and login, and prepare its agent.
+    /// Write the files with which a cluster enrolls itself, and print the commands that apply them.
+    ///
+    /// They have a new reusable enrollment token. Repeat the command to give an agent another one.
+    Enroll(Box<enrollment_files::WriteFiles>),
+    /// Enroll a cluster by hand: register it, activate its auth and login, and prepare its agent.
     ///
     /// It shows a plan first, deletes nothing, and can be repeated after any failure.
     Create(Box<enroll::Enroll>),
@@ -88,6 +93,7 @@ pub(crate) async fn run(command: Cluster, invocation: &Invocation) -> Result<(),
     match command {
         Cluster::List(command) => command.run(invocation).await,
         Cluster::Describe(command) => command.run(invocation).await,
+        Cluster::Enroll(command) => Box::pin(command.run(invocation)).await,
         Cluster::Create(command) => Box::pin(command.run(invocation)).await,
         Cluster::Update(command) => {
             Box::pin(command.run(invocation)).await.map_err(|it| it.of_change_by("licenseAdmin"))

@@ -13,12 +13,12 @@ use muster_identity::validation;
 use serde_json::{Value, json};
 
 use super::files;
-use super::site::Site;
+use super::site::PublicUrl;
 use crate::output::{self, Failure};
 use crate::pachctl::idp::connectors;
 
 /// Checks it as the server will, because a mistake would keep the new group from starting.
-pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value, Failure> {
+pub(super) fn read(file: &Path, url: &PublicUrl, needs_groups: bool) -> Result<Value, Failure> {
     let name = muster_text::file_name(file);
     let invalid =
         |reason: String| Failure::new(format!("{name} is not a valid connector")).cause(reason);
@@ -33,7 +33,7 @@ pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value
     checked
         .require_no_faults(&ConnectorSet::default())
         .map_err(|error| invalid(error.to_string()))?;
-    for warning in checked.warnings(&format!("{}/dex", site.url.origin)) {
+    for warning in checked.warnings(&format!("{}/dex", url.origin)) {
         output::write_stderr_line(&format!("warning: {name}: {warning}"));
     }
 

@@ -19,7 +19,7 @@ pub(super) fn failure(action: &str, path: &Path, error: &dyn std::error::Error) 
     Failure::new(format!("cannot {action} {}", muster_text::file_name(path))).caused_by(error)
 }
 
-pub(super) fn read(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     muster_text::read(path).map_err(|error| failure("read", path, &error))
 }
 
@@ -27,12 +27,12 @@ pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(path).map_err(|error| failure("use", path, &error))
 }
 
-pub(super) fn create_private_folder(path: &Path) -> Result<(), Failure> {
+pub(crate) fn create_private_folder(path: &Path) -> Result<(), Failure> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| failure("create", path, &error))
 }
 
-pub(super) fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), Failure> {
+pub(crate) fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), Failure> {
     write_for(None, path, content.as_ref())
 }
 

@@ -11,6 +11,7 @@ use muster_backup::Destination;
 use muster_base::secrets::entropy;
 
 use super::bundle::{ENVIRONMENT, SETTINGS};
+use super::kubernetes::{KubernetesOptions, NewInstallation};
 use super::license::License;
 use super::settings::{
     self, BACKUP_FOLDER, DATA_FOLDER, FirstLogin, KEY_FILES, OWN_PORTS, SharedSettings,
@@ -27,7 +28,7 @@ use crate::output::{self, Exit, Failure};
 use crate::pachctl::contexts::read_server_cas;
 use crate::tls::{Authorities, create_failure, create_folder};
 
-/// Write an installation for one or several hosts. It has all keys, certificates and settings.
+/// Write an installation for hosts or for Kubernetes. It has all keys, certificates and settings.
 ///
 /// The new group has a license, auth, an identity provider and encrypted backups. You get a context
 /// with its root token. Nothing is overwritten.
@@ -80,25 +81,34 @@ pub(crate) struct Init {
     /// Directory to create; it must be empty or not exist.
     #[arg(long, value_name = "DIR", default_value = "installation")]
     out: PathBuf,
+    #[command(flatten)]
+    kubernetes: KubernetesOptions,
+}
+
+enum Platform<'a> {
+    Hosts(Site),
+    Kubernetes(NewInstallation<'a>),
 }
 
 impl Init {
     pub(crate) fn run(&self, environment: &Environment) -> Result<(), Failure> {
-        let site = self.site().map_err(|reason| Failure::new(reason).exit(Exit::Usage))?;
+        let platform = self.platform().map_err(|reason| Failure::new(reason).exit(Exit::Usage))?;
         // A context that cannot be read or built must fail before the folder exists.
         let name = self.free_context_name(environment)?;
         let given_ca = self.ca_cert.as_deref().map(read_server_cas).transpose()?;
 
         let root_token = entropy::uuid();
-        create_folder(&self.out, |folder| self.write(&site, folder, &root_token))?;
+        create_folder(&self.out, |folder| self.write(&platform, folder, &root_token))?;
         let installation = Installation(self.out.clone());
-        if let [host] = site.hosts.as_slice() {
+        if let Platform::Hosts(site) = &platform
+            && let [host] = site.hosts.as_slice()
+        {
             install::unpack(&installation.bundle_file(host), &self.out.join(SERVER))?;
             self.create_backup_folder();
         }
 
         let mut context = Context {
-            pachd_address: site.url.api.to_string(),
+            pachd_address: self.url.api.to_string(),
             session_token: root_token,
             server_cas: given_ca.unwrap_or_default(),
             ..Context::default()
@@ -108,7 +118,24 @@ impl Init {
         }
         let named = NamedContext { name, context };
         login::select(&named, environment)?;
-        output::data(&self.next_steps(&installation, &site, &named.name))
+        let start = match &platform {
+            Platform::Hosts(site) => steps_on_hosts(&installation, site),
+            Platform::Kubernetes(new) => new.steps(&self.out)?,
+        };
+        output::data(&self.next_steps(start, &named.name))
+    }
+
+    fn platform(&self) -> Result<Platform<'_>, &'static str> {
+        if !self.kubernetes.kubernetes {
+            return self.site().map(Platform::Hosts);
+        }
+        let new = NewInstallation {
+            options: &self.kubernetes,
+            url: &self.url,
+            backup_to: self.backup_to.as_ref(),
+        };
+        new.check()?;
+        Ok(Platform::Kubernetes(new))
     }
 
     fn site(&self) -> Result<Site, &'static str> {
@@ -148,7 +175,12 @@ impl Init {
         Ok(site)
     }
 
-    fn write(&self, site: &Site, folder: &Path, root_token: &str) -> Result<(), Failure> {
+    fn write(
+        &self,
+        platform: &Platform<'_>,
+        folder: &Path,
+        root_token: &str,
+    ) -> Result<(), Failure> {
         let private = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
         private.map_err(|error| files::failure("protect", &self.out, &error))?;
         let installation = Installation(folder.to_owned());
@@ -166,26 +198,30 @@ impl Init {
             files::write(&folder.join("authority.key"), key)?;
         }
 
-        for name in KEY_FILES {
-            files::write(&keys.join(name), hex::encode(entropy::bytes::<32>()) + "\n")?;
-        }
         let first = FirstLogin {
             connector: self
                 .connector
                 .as_deref()
-                .map(|file| connector::read(file, site, !self.admin_groups.is_empty()))
+                .map(|file| connector::read(file, &self.url, !self.admin_groups.is_empty()))
                 .transpose()?,
             admin_groups: &self.admin_groups,
         };
-        files::write(
-            &keys.join("setup.toml"),
-            settings::setup(site, &license, root_token, &first),
-        )?;
         files::write(&folder.join("root-token"), format!("{root_token}\n"))?;
         if let Some(file) = &self.environment_file {
             files::write(&folder.join(ENVIRONMENT), files::read(file)?)?;
         }
 
+        let site = match platform {
+            Platform::Hosts(site) => site,
+            Platform::Kubernetes(new) => return new.write(folder, &license, &first),
+        };
+        for name in KEY_FILES {
+            files::write(&keys.join(name), hex::encode(entropy::bytes::<32>()) + "\n")?;
+        }
+        files::write(
+            &keys.join("setup.toml"),
+            settings::setup(site, &license, root_token, &first),
+        )?;
         let shared = SharedSettings {
             site,
             backup_to: &self.backup_destination()?,
@@ -253,9 +289,9 @@ impl Init {
         Ok(name)
     }
 
-    fn next_steps(&self, installation: &Installation, site: &Site, context: &str) -> String {
+    fn next_steps(&self, start: Vec<String>, context: &str) -> String {
         let out = self.out.display();
-        let origin = &site.url.origin;
+        let origin = &self.url.origin;
         let mut lines = vec![
             format!(
                 "Created {out}. Keep a copy of it in a safe place: no backup can be restored without it."
@@ -266,24 +302,7 @@ impl Init {
             lines.push(format!("Browsers and clusters must trust the CA in {out}/tls/api-ca.crt."));
         }
 
-        let mut commands = installation.install_commands(site);
-        if let [host] = site.hosts.as_slice() {
-            let settings = installation.word(&format!("{SERVER}/{SETTINGS}"));
-            lines.push(format!(
-                "\nStart the server on this machine:\n  muster serve --config {settings}"
-            ));
-            if host.is_local() {
-                commands = vec![format!(
-                    "sudo muster install {}",
-                    installation.word(&format!("bundles/{}.tar", host.name))
-                )];
-            }
-            lines.push("Or install it as a service:".to_owned());
-        } else {
-            lines.push("\nInstall the bundles:".to_owned());
-        }
-        lines.extend(commands.iter().map(|command| format!("  {command}")));
-
+        lines.extend(start);
         lines.push(format!(
             "\nRegister the redirect URI {origin}/dex/callback at your identity provider, and run:"
         ));
@@ -297,6 +316,28 @@ impl Init {
         lines.push("  muster login\n  muster doctor".to_owned());
         output::lines(lines)
     }
+}
+
+fn steps_on_hosts(installation: &Installation, site: &Site) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut commands = installation.install_commands(site);
+    if let [host] = site.hosts.as_slice() {
+        let settings = installation.word(&format!("{SERVER}/{SETTINGS}"));
+        lines.push(format!(
+            "\nStart the server on this machine:\n  muster serve --config {settings}"
+        ));
+        if host.is_local() {
+            commands = vec![format!(
+                "sudo muster install {}",
+                installation.word(&format!("bundles/{}.tar", host.name))
+            )];
+        }
+        lines.push("Or install it as a service:".to_owned());
+    } else {
+        lines.push("\nInstall the bundles:".to_owned());
+    }
+    lines.extend(commands.iter().map(|command| format!("  {command}")));
+    lines
 }
 
 /// Accepts the prefix with which other commands name a group.

@@ -22,16 +22,8 @@ impl License {
     /// A group whose license is rejected would start without auth, so the code is verified here.
     pub(super) fn read(code: &Path, public_key: Option<&Path>) -> Result<License, Failure> {
         let public_key = public_key.map(files::read).transpose()?;
-        let root = match &public_key {
-            Some(key) => TrustRoot::from_pem("authority", key),
-            None => TrustRoot::pachyderm(),
-        };
-        let root = root.map_err(|error| {
-            Failure::new("the license's public key is invalid").caused_by(&error)
-        })?;
-
         let code: String = files::read(code)?.split_whitespace().collect();
-        TrustRoots::new(vec![root]).verify(&code, &to_message(SystemClock.now())).map_err(
+        trust(public_key.as_deref())?.verify(&code, &to_message(SystemClock.now())).map_err(
             |error| {
                 Failure::new("the replicas would reject this license")
                     .caused_by(&error)
@@ -39,6 +31,23 @@ impl License {
             },
         )?;
         Ok(License { code, public_key, private_key: None })
+    }
+
+    /// An expired license must not prevent a restore.
+    pub(super) fn verify_signature(code: &str, public_key: Option<&str>) -> Result<(), Failure> {
+        let code: String = code.split_whitespace().collect();
+        let verified = trust(public_key)?.verify_even_if_expired(&code);
+        verified.map(drop).map_err(|error| {
+            Failure::new("the replicas would reject the file license")
+                .caused_by(&error)
+                .hint("for a license that you have issued yourself, keys/authority.pub must have its public key")
+        })
+    }
+
+    /// The expiry of a code in seconds since 1970, whoever has signed it.
+    pub(super) fn end(code: &str) -> Option<i64> {
+        let inspection = TrustRoots::new(Vec::new()).inspect(code).ok()?;
+        Some(inspection.claims.ok()?.expiry.seconds)
     }
 
     pub(super) fn issue() -> Result<License, Failure> {
@@ -60,4 +69,13 @@ impl License {
             private_key: Some(authority.private),
         })
     }
+}
+
+/// As the replicas do, this trusts Pachyderm beside the installation's own authority.
+fn trust(public_key: Option<&str>) -> Result<TrustRoots, Failure> {
+    let own = public_key.map(|key| TrustRoot::from_pem("authority", key));
+    let roots: Result<Vec<_>, _> = own.into_iter().chain([TrustRoot::pachyderm()]).collect();
+    let roots = roots
+        .map_err(|error| Failure::new("the license's public key is invalid").caused_by(&error))?;
+    Ok(TrustRoots::new(roots))
 }

@@ -1,14 +1,15 @@
-//! Installations on hosts. `muster init` writes a folder with all settings and keys, `muster bundle`
-//! packs one archive for each host from it, and `muster install` unpacks such a bundle on its host.
+//! Installations. `muster init` writes a folder with all settings and keys. For hosts, `muster bundle` packs
+//! one archive for each from it, and `muster install` unpacks such a bundle on its host.
 
 mod bundle;
 mod ca_change;
 mod connector;
 mod environment;
-mod files;
+pub(crate) mod files;
 mod git;
 mod init;
 mod install;
+mod kubernetes;
 mod license;
 mod moved_hosts;
 mod proxy;
@@ -31,6 +32,7 @@ use muster_views::shell::quote;
 use self::bundle::{Bundle, ENVIRONMENT, SETTINGS};
 pub(crate) use self::init::Init;
 pub(crate) use self::install::Install;
+pub(crate) use self::kubernetes::InstallSecrets;
 pub(crate) use self::renewal::InstallCertificate;
 use self::site::{Host, Site};
 use crate::output::{self, Failure};
@@ -47,7 +49,8 @@ const PUBLIC_FILES: [&str; 2] = ["public.crt", "public.key"];
 /// Pack the bundles of an installation again. Run it after you have changed its files.
 ///
 /// A bundle is the archive with one replica's settings, keys and certificates. If you have added a
-/// replica to the setting `initial-cluster`, the command creates its bundle too.
+/// replica to the setting `initial-cluster`, the command creates its bundle too. On Kubernetes, a bundle
+/// is a manifest with the Secrets of one release.
 #[derive(Debug, Args)]
 pub(crate) struct Pack {
     /// Directory that `muster init` created.
@@ -68,8 +71,13 @@ impl Installation {
     /// The installation that is this folder, or has its certificates there.
     pub(crate) fn around(folder: &Path) -> Option<Installation> {
         let root = if folder.ends_with("tls") { folder.parent()? } else { folder };
-        let is_installation = root.join("hosts").is_dir() && root.join(SETTINGS).is_file();
-        is_installation.then(|| Installation(root.to_owned()))
+        let installation = Installation(root.to_owned());
+        let is_on_hosts = root.join("hosts").is_dir() && root.join(SETTINGS).is_file();
+        (is_on_hosts || installation.is_on_kubernetes()).then_some(installation)
+    }
+
+    fn is_on_kubernetes(&self) -> bool {
+        self.0.join(kubernetes::VALUES).is_file() && !self.0.join(SETTINGS).exists()
     }
 
     pub(crate) fn tls_folder(&self) -> PathBuf {
@@ -77,6 +85,9 @@ impl Installation {
     }
 
     pub(crate) fn pack_and_explain(&self) -> Result<(), Failure> {
+        if self.is_on_kubernetes() {
+            return kubernetes::Directory::open(&self.0)?.pack_and_explain();
+        }
         let site = self.pack()?;
         let mut lines =
             vec!["The bundles are packed. Install them, one after the other:".to_owned()];

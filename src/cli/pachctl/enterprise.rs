@@ -256,7 +256,7 @@ async fn roll_back(server: &Server, id: &str, status: &Status) -> Failure {
     }
 
     let hint = if status.message().starts_with("unknown service") {
-        "Pachyderm 2.12 and later have no enterprise service: enroll it with muster cluster enrollment-token create"
+        "Pachyderm 2.12 and later have no enterprise service: enroll it with muster cluster enroll"
     } else {
         "check that the cluster can reach --enterprise-server-address"
     };

@@ -128,7 +128,7 @@ fn repairs(status: &RestoreStatus) -> Vec<Step> {
         Step::new(
             format!(
                 "Create a new token for each cluster that has enrolled itself. {ATTRIBUTES} Put the \
-                 token into the agent's --enrollment-token-file (in Helm, the Secret muster-agent). \
+                 token into the agent's --enrollment-token-file (in Helm, credentials.enrollmentToken). \
                  The agent needs no restart."
             ),
             Repair::NewToken.commands(status),

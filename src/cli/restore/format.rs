@@ -284,8 +284,8 @@ mod tests {
 
             3. Create a new token for each cluster that has enrolled itself. Give the cluster the region, the
                tier and all labels that it had, and change no policy until then, or its users will lose their
-               roles. Put the token into the agent's --enrollment-token-file (in Helm, the Secret
-               muster-agent). The agent needs no restart.
+               roles. Put the token into the agent's --enrollment-token-file (in Helm,
+               credentials.enrollmentToken). The agent needs no restart.
                  muster cluster enrollment-token create --reusable --cluster=payroll --region <REGION> --tier <TIER> --label <KEY=VALUE>
 
             4. Repeat the enrollment of each cluster that you have enrolled by hand. DIR must have its latest

@@ -4,6 +4,7 @@
 //! one of the API CA only identifies the server to its clients.
 
 mod ca;
+mod pods;
 mod renew;
 
 use std::fs::{self, OpenOptions};
@@ -21,6 +22,7 @@ use rustls::pki_types::ServerName;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
+pub(crate) use self::pods::complete_for_pods;
 use super::installation::InstallCertificate;
 use super::output::{self, Exit, Failure};
 

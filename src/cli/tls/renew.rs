@@ -23,9 +23,19 @@ pub(crate) struct Renew {
     /// Directory that `muster init` or `muster tls init` created.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
+    #[command(flatten)]
+    names: NameChange,
+}
+
+// Not a doc comment: clap would print it as the description of the command.
+#[derive(Debug, Args)]
+pub(super) struct NameChange {
     /// Host name or IP address to add to all API certificates.
     #[arg(long = "client-host", value_name = "HOST", value_delimiter = ',', value_parser = parse_host)]
-    client_hosts: Vec<String>,
+    pub(super) added: Vec<String>,
+    /// Host name or IP address to remove from them.
+    #[arg(long = "remove-client-host", value_name = "HOST", value_delimiter = ',', value_parser = parse_host)]
+    pub(super) removed: Vec<String>,
 }
 
 impl Renew {
@@ -37,6 +47,11 @@ impl Renew {
         }
         let authorities = Authorities::load(&folder)?;
 
+        let known = client_hosts(&folder);
+        if let Some(host) = self.names.removed.iter().find(|host| !known.contains(*host)) {
+            return Err(Failure::new(format!("no certificate has the client host {host}")));
+        }
+
         for holder in holders(&folder) {
             for (file, usage) in
                 [("peer.crt", CertificateUse::Peer), ("api.crt", CertificateUse::Server)]
@@ -45,9 +60,7 @@ impl Renew {
                 if !file.exists() {
                     continue;
                 }
-                let names = self.renew(&file, usage, &authorities).map_err(|error| {
-                    Failure::new(format!("cannot renew {}", file.display())).caused_by(&error)
-                })?;
+                let names = self.names.renew(&file, usage, &authorities)?;
                 output::data(&format!("renewed {} for {}\n", file.display(), names.join(", ")))?;
             }
         }
@@ -63,9 +76,22 @@ impl Renew {
             ),
         }
     }
+}
 
+impl NameChange {
     /// Returns the names of the new certificate.
-    fn renew(
+    pub(super) fn renew(
+        &self,
+        file: &Path,
+        usage: CertificateUse,
+        authorities: &Authorities,
+    ) -> Result<Vec<String>, Failure> {
+        self.issue_again(file, usage, authorities).map_err(|error| {
+            Failure::new(format!("cannot renew {}", file.display())).caused_by(&error)
+        })
+    }
+
+    fn issue_again(
         &self,
         file: &Path,
         usage: CertificateUse,
@@ -75,8 +101,8 @@ impl Renew {
         let mut authority = &authorities.peers;
         if matches!(usage, CertificateUse::Server) {
             authority = &authorities.api;
-            names.retain(|name| !self.client_hosts.contains(name));
-            names.extend(self.client_hosts.iter().cloned());
+            names.retain(|name| !self.added.contains(name) && !self.removed.contains(name));
+            names.extend(self.added.iter().cloned());
         }
 
         let key = pem::private_key_as_pem(&read_pem(&file.with_extension("key"))?)?;
@@ -111,7 +137,7 @@ fn holders(folder: &Path) -> BTreeSet<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
 }
 
-fn names_in(file: &Path) -> Option<Vec<String>> {
+pub(super) fn names_in(file: &Path) -> Option<Vec<String>> {
     let chain = pem::certificates(&read_pem(file).ok()?).ok()?;
     let (_, certificate) = parse_x509_certificate(chain.first()?).ok()?;
     let alternatives = certificate.subject_alternative_name().ok()??;
@@ -145,9 +171,12 @@ mod tests {
         let certificate = read("a/api.crt");
         let key = read("a/api.key");
 
-        Renew { folder: folder.to_owned(), client_hosts: vec!["n.example".to_owned()] }
-            .run()
-            .unwrap();
+        Renew {
+            folder: folder.to_owned(),
+            names: NameChange { added: vec!["n.example".to_owned()], removed: Vec::new() },
+        }
+        .run()
+        .unwrap();
         assert!(read("a/api.crt") != certificate && read("a/api.key") == key);
         let names = names_in(&folder.join("a/api.crt")).unwrap().join(" ");
         assert_eq!(names, "a 192.0.2.1 m.example localhost 127.0.0.1 ::1 n.example");

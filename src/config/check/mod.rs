@@ -195,6 +195,7 @@ impl Check<'_> {
             drill: self.switch(setting::DRILL),
             pod_uid: self.text(setting::POD_UID),
             pod_revision: self.text(setting::POD_REVISION),
+            agent_image: self.text(setting::AGENT_IMAGE),
             node: self.text(setting::NODE),
             new_issuer: self.text(setting::NEW_ISSUER),
             connector_check_interval: connector_check_interval?,

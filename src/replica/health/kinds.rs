@@ -397,7 +397,7 @@ kinds! {
     }
     /// Other voters have a schedule for backups, but this replica has none.
     BackupsUnscheduled = "backups_unscheduled" {
-        scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: MINOR,
         title: "No backups are scheduled on REPLICA",
         remedy: SAME_SETTINGS,
         concern: Backups, command: "muster replica describe", runbook: "backups_unscheduled",

@@ -65,6 +65,9 @@ pub(super) struct Observations {
     /// Names the revision of its installation; empty if it was installed in another way.
     #[prost(string, tag = "5")]
     pub(super) bundle: String,
+    /// It has not counted since its start.
+    #[prost(bool, tag = "6")]
+    pub(super) holds_rollout: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

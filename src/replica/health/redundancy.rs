@@ -99,18 +99,33 @@ pub fn start_shortfall<Id: Copy + Ord>(
     if let Some(shortfall) = own_shortfall(own, leader, links) {
         return Some(shortfall);
     }
+    let peers = voters.iter().filter(|it| it.id != id);
     // So a cold start makes at least one pod ready, whichever links are broken.
-    if leader == Some(id) || mutant!(ReadyWithoutLinks) {
+    let is_first = leader == Some(id) && peers.clone().all(|it| it.is_new || !it.responds);
+    if is_first || mutant!(ReadyWithoutLinks) {
         return None;
     }
-    // Only the leader's row shows the running voters that this one does not hear.
-    if leader.and_then(|leader| links.contact(leader, id)).is_none() {
+
+    // Only the rows of others show the running voters that this one does not hear.
+    let has_row = |peer: Id| links.contact(peer, id).is_some();
+    let is_informed = if leader == Some(id) {
+        peers.clone().filter(|it| it.responds).all(|it| has_row(it.id))
+    } else {
+        leader.is_some_and(has_row)
+    };
+    if !is_informed {
         return Some(Shortfall::Unconfirmed);
     }
 
-    let peers = voters.iter().filter(|it| it.id != id);
-    let mut running =
-        peers.filter(|it| it.responds && !it.problems.contains(&ProblemKind::Draining));
+    let is_heard = |peer: Id| {
+        voters
+            .iter()
+            .any(|it| it.id != peer && links.contact(it.id, peer).is_some_and(Contact::responds))
+    };
+    let mut running = peers.filter(|it| {
+        (it.responds || (leader == Some(id) && is_heard(it.id)))
+            && !it.problems.contains(&ProblemKind::Draining)
+    });
     running.find_map(|peer| match links.link(id, peer.id) {
         Link::Broken(link) => Some(Shortfall::BrokenLink(link)),
         // The peer's row may be about the previous process.
@@ -266,11 +281,24 @@ mod tests {
         assert!(!passes('b', &all, &[], "a"), "it lacks the leader's row");
         assert!(!passes('b', &all, &["bc"], ""));
         assert!(!passes('b', &all, &["cb"], ""));
-        assert!(passes('a', &all, &["ac", "ca"], ""), "the leader");
         assert!(passes('d', &all, &["bc"], ""), "an observer");
 
         all[2].responds = false;
         assert!(passes('b', &all, &["ac", "ca", "bc", "cb"], ""), "`c` is down");
+    }
+
+    #[test]
+    fn a_started_leader_needs_its_links_unless_no_other_voter_counts() {
+        let passes = |voters: &[Voter<char>], cuts: &[&str]| {
+            start_shortfall('a', voters, Some('a'), &links("abc", cuts, "")).is_none()
+        };
+        let mut all = voters("abc");
+        assert!(passes(&all, &[]));
+        all[2].responds = false;
+        assert!(!passes(&all, &["ac", "ca"]), "`b` hears `c`");
+        assert!(passes(&all, &["ac", "ca", "bc", "cb"]), "`c` is down");
+        all[1].is_new = true;
+        assert!(passes(&all, &["ac", "ca"]), "a cold start");
     }
 
     #[test]

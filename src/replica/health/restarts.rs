@@ -34,7 +34,7 @@ impl Evidence {
                 || status.leader.is_some_and(|leader| responds_to(leader, member.id)),
             leader: status.leader,
             problems: member.problems.iter().map(|problem| problem.kind).collect(),
-            is_new: false,
+            is_new: member.observations.as_ref().is_some_and(|it| it.holds_rollout),
         };
         let voters = members.iter().filter(|member| member.is_voter).map(voter).collect();
         Evidence { me: status.me, leader: status.leader, members, voters, links }

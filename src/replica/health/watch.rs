@@ -109,6 +109,7 @@ impl HealthWatch {
                 || replica.has_public_clients(delays),
             alerted_receivers: replica.flags.health.alerted_receivers.lock().clone(),
             bundle: replica.flags.health.bundle.lock().clone(),
+            holds_rollout: replica.rollout_obstacle().is_some(),
         }
     }
 

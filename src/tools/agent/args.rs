@@ -13,7 +13,7 @@ use muster_agent::{
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
 use muster_cli::cluster::enroll::redirect_uri;
-use muster_cli::cluster::enroll::unattended::{ClusterUrl, ConsoleLogin, UnattendedEnrollment};
+use muster_cli::cluster::enroll::unattended::{ConsoleLogin, UnattendedEnrollment};
 use muster_cli::environment::Environment;
 use muster_cli::output::{Exit, Failure};
 use muster_log as log;
@@ -23,6 +23,7 @@ use muster_state::fleet::attributes::check_report;
 use muster_state::limits;
 use muster_text::pem::{self, PemError};
 use muster_text::{file_name, go_duration};
+use muster_views::enrollment::ClusterUrl;
 use prost::Message as _;
 use tonic::metadata::{Ascii, MetadataValue};
 

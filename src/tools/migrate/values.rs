@@ -210,8 +210,8 @@ fn differences(given: &Value, values: &Value) -> Vec<String> {
     ] {
         if !has(target) {
             found.push(format!(
-                "{source} is not set: the chart generates none; create-secrets copies the current \
-                 one from the namespace, or generates one"
+                "{source} is not set: the chart generates none; muster init generates one, and \
+                 muster install-secrets --adopt copies the current one"
             ));
         }
     }

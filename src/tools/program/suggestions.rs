@@ -20,7 +20,7 @@ const KEYWORDS: &[(&str, &[&str])] = &[
     ("alert alerts alarm alarms problems", &["incident list", "receiver list"]),
     ("resolve close", &["incident ack"]),
     ("webhook slack pagerduty email teams notify notifications", &["receiver create"]),
-    ("enroll register onboard", &["cluster create"]),
+    ("enroll register onboard", &["cluster enroll"]),
     ("ldap oidc saml sso provider", &["connector create"]),
     ("log logs history changes", &["audit list", "cluster events"]),
     ("node nodes member members leader", &["replica list"]),
@@ -108,7 +108,7 @@ mod tests {
         for (parent, word, next, expected) in [
             ("", "offboard", None, "user lock"),
             ("", "get", Some("clusters"), "cluster list"),
-            ("", "enroll", None, "cluster create"),
+            ("", "enroll", None, "cluster enroll"),
             ("user", "grant", None, "policy create, access list"),
             ("user", "remove", None, "user lock"),
             ("cluster", "lsit", None, "cluster list"),

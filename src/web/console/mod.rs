@@ -33,8 +33,8 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use self::pages::management::{
-    self, directories, enrollment, enrollment_tokens, lock_actions, locks, policies,
-    policy_actions, review, user_access, users,
+    self, directories, enrollment, enrollment_files, enrollment_tokens, lock_actions, locks,
+    policies, policy_actions, review, user_access, users,
 };
 use self::pages::{
     access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
@@ -117,6 +117,7 @@ static ROUTES: &[Route] = routes! {
     Form "/notifications/retry" => notifications::retry,
     Form "/notifications/remove" => notifications::remove,
     Page "/enrollment" => enrollment::page,
+    Form "/enrollment/cluster" => enrollment_files::create,
     Form "/enrollment/token" => enrollment_tokens::create,
     Form "/enrollment/revoke" => enrollment_tokens::revoke,
     Page "/policies" => policies::page,

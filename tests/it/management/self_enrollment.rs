@@ -1,6 +1,7 @@
 //! An agent that enrolls its cluster, as in the pod of its chart.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use tempfile::TempDir;
 use tonic::transport::Endpoint;
@@ -107,6 +108,36 @@ async fn an_agent_enrolls_once_it_can_and_then_needs_no_token() {
     pod.restart();
     pod.wait_ready().await;
     assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_host_the_printed_command_enrolls_a_cluster_and_its_root_token_stays() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    let folder = tempfile::tempdir().unwrap();
+    let out = folder.path().join("files");
+    let enroll = format!(
+        "cluster enroll a --url https://a.example --tier test --pachd {} --out {}",
+        pachd.address,
+        out.display()
+    );
+
+    let written = admin.json(&enroll);
+    let words = written["commands"][0].as_str().unwrap().split(' ').skip(1);
+    let _agent = Process::spawn("agent", muster().args(words), &folder.path().join("log"));
+    wait::until("the agent", || admin.ok("cluster list --managed=true -o name").find('a'));
+    assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
+
+    admin.ok(&enroll);
+    let file = out.join("root-token");
+    assert_eq!(pachd.state().tokens[fs::read_to_string(&file).unwrap().trim()], ROOT);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0);
+    let other = out.join("enrollment-token");
+    admin.fails(
+        &format!("{enroll} --root-token-file {}", other.display()),
+        1,
+        "another root token",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

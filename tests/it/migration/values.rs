@@ -60,7 +60,7 @@ colour: blue
           oidc.mockIDP is not set: the test login admin/password is off; set identity.mockConnector to keep it
           oidc.issuerURI is not set: identity.issuer refers to the Service, not to pachd
           pachd.oauthRedirectURI is not set: auth.redirectURI refers to the Service, not to pachd
-          pachd.enterpriseSecret is not set: the chart generates none; create-secrets copies the current one from the namespace, or generates one
+          pachd.enterpriseSecret is not set: the chart generates none; muster init generates one, and muster install-secrets --adopt copies the current one
     "#]].assert_eq(&ran.err);
 }
 

@@ -64,7 +64,7 @@ export function guardScenarios(site) {
         const form = { 'form-token': await formToken(page), confirmation: 'watched' };
         const others = [
           `/incidents/acknowledge?id=${incident.id}`, '/policies/remove?name=watched-too', '/locks/lock?user=watched',
-          '/enrollment/token?seconds=60&uses=1', '/backups/create',
+          '/enrollment/token?seconds=60&uses=1', '/enrollment/cluster?id=a&url=https://a.example', '/backups/create',
         ];
         for (const url of [deletion('watched'), ...others.map((it) => site.url + it)]) {
           await assertRefused(await page.request.post(url, { form }), /You need the role/, 'watched');

@@ -160,6 +160,23 @@ export function managementScenarios(site, pictures) {
       assert.match(await row(page, `user:${user}`).innerText(), /Unlocked/);
     }),
 
+    'console: the files of an enrollment can be downloaded': () => visit(true, async (page) => {
+      await open(page, 'Clusters', 'Enrollment');
+      await follow(page, link(page, 'Enroll a cluster'));
+      await fill(page, { id: 'filed', url: 'filed.example', namespace: 'data' });
+      await follow(page, button(page, 'Create the files'));
+      assert.match(await page.getByRole('alert').innerText(), /must be https/);
+      await fill(page, { url: 'https://filed.example' });
+      await follow(page, button(page, 'Create the files'));
+      assert.match(await page.locator('#instructions').innerText(), /--namespace data -f muster-filed\/agent.yaml/);
+      assert.deepEqual(await check(page, '/enrollment/cluster, created', pictures), []);
+
+      const [download] = await Promise.all([page.waitForEvent('download'), link(page, 'Download agent.yaml').click()]);
+      const values = (await (await download.createReadStream()).toArray()).join('');
+      const enrollmentToken = values.match(/enrollmentToken: "(.*)"/)[1];
+      assert.ok((await site.send('muster.v1.Management/Enroll', { ...site.enrollment('filed'), enrollmentToken, dryRun: true }, '')).ok);
+    }),
+
     'console: an enrollment token is shown once, and works until it is revoked': () => visit(true, async (page) => {
       await open(page, 'Clusters', 'Enrollment');
       await follow(page, link(page, 'Create a token'));
@@ -169,7 +186,6 @@ export function managementScenarios(site, pictures) {
       await fill(page, { uses: '2' });
       await follow(page, button(page, 'Create the token'));
       const enrollmentToken = await page.locator('#instructions code').first().innerText();
-      assert.match(await page.locator('#instructions').innerText(), /1\. Save the token.*2\. Work in a separate directory/s);
       assert.deepEqual(await check(page, '/enrollment/token, created', pictures), []);
       const enroll = (id) => site.send('muster.v1.Management/Enroll', { ...site.enrollment(id), enrollmentToken }, '');
       assert.deepEqual((await (await enroll('guest-1')).json()).labels, { team: 'guests' });

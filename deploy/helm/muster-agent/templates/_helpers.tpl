@@ -52,3 +52,8 @@ labels:
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{/* The Secret with the agent's credentials. */}}
+{{- define "muster-agent.secret" -}}
+{{ if .Values.credentials.enrollmentToken }}{{ .Values.fullnameOverride }}-enrollment{{ else }}{{ .Values.credentials.existingSecret }}{{ end }}
+{{- end -}}

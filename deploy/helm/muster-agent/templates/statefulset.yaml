@@ -61,7 +61,7 @@ spec:
             {{- include "muster-agent.credentials" . | trim | nindent 12 }}
             - {name: MUSTER_AGENT_RECORD, value: /var/lib/muster-agent/record.json}
             - {name: MUSTER_AGENT_CLUSTER, value: {{ quote .Values.pachd.address }}}
-            {{- with .Values.server.caCertKey }}
+            {{- with empty .Values.server.caCert | ternary .Values.server.caCertKey "ca.crt" }}
             - {name: MUSTER_AGENT_CA_CERT, value: "/etc/muster-agent/{{ . }}"}
             {{- end }}
             {{- with .Values.pachd.caCertKey }}
@@ -92,7 +92,7 @@ spec:
       volumes:
         - name: credentials
           secret:
-            secretName: {{ quote .Values.credentials.existingSecret }}
+            secretName: {{ include "muster-agent.secret" . | quote }}
             defaultMode: 288 # 0440
   volumeClaimTemplates:
     - apiVersion: v1

@@ -38,7 +38,7 @@ because the same upgrade may be about to create or correct those.
 {{- $secret := printf "%s-upgrade-check" (include "muster.name" .) -}}
 {{- $data := include "muster.checkedData" . | fromYaml -}}
 {{- $skipped := include "muster.standardVariables" . | fromYaml | keys -}}
-{{- $skipped = concat $skipped (list "MUSTER_SERVER_CERT" "MUSTER_POD_REVISION" "OWN_POD_NAMESPACE" "ENTERPRISE_SECRET") -}}
+{{- $skipped = concat $skipped (list "MUSTER_SERVER_CERT" "MUSTER_POD_REVISION" "MUSTER_AGENT_IMAGE" "OWN_POD_NAMESPACE" "ENTERPRISE_SECRET") -}}
 {{- $ownKeys := dict -}}
 {{- range include "muster.pachydermVariables" . | fromYamlArray }}{{ $_ := set $ownKeys .variable .key }}{{ end -}}
 {{- range .Values.extraEnv }}{{ $_ := unset $ownKeys .name }}{{ end -}}

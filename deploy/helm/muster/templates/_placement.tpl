@@ -40,7 +40,7 @@ It reads only the release's namespace: a forbidden lookup is an error, and many 
     {{- max (compact $nodes | uniq | len) (dig "metadata" "annotations" "muster/required-nodes" 0 $running) -}}
   {{- end -}}
 {{- else if not .Values.nodeSelector -}}
-  {{- /* create-secrets has counted the nodes. Volumes of an earlier installation may share one. */ -}}
+  {{- /* muster install-secrets has counted the nodes. Volumes of an earlier installation may share one. */ -}}
   {{- $count := lookup "v1" "Secret" $namespace (include "muster.keysSecret" .) | dig "metadata" "annotations" "muster/schedulable-nodes" "" -}}
   {{- range until (int .Values.replicas) -}}
     {{- if and $count (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name .)) }}{{ $count = "" }}{{ end -}}

@@ -86,15 +86,15 @@ templates need to know about regions.
 {{- end -}}
 
 {{/*
-Not empty if the join address presents a certificate from create-secrets. Other Secrets may lack ca.crt, so their
+Not empty if the join address presents a certificate from muster init. Other Secrets may lack ca.crt, so their
 certificates are verified with the system's CAs.
 */}}
 {{- define "muster.joinsWithOwnCA" -}}
 {{- with .Values -}}
-  {{- $isFromScript := and .tls.enabled (not (or .tls.secretName .tls.certificate .tls.certManager.enabled)) -}}
+  {{- $isFromInit := and .tls.enabled (not (or .tls.secretName .tls.certificate .tls.certManager.enabled)) -}}
   {{- $isSharedPort := eq .group.joinAddress (include "muster.publicAddress" $) -}}
   {{- $hasOtherCertificate := or .ingress.enabled .sharedPort.tls.secretName (not .sharedPort.tls.enabled) -}}
-  {{- if and .group.regions $isFromScript (not (and $isSharedPort $hasOtherCertificate)) }}true{{ end -}}
+  {{- if and .group.regions $isFromInit (not (and $isSharedPort $hasOtherCertificate)) }}true{{ end -}}
 {{- end -}}
 {{- end -}}
 

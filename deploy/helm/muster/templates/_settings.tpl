@@ -16,6 +16,9 @@ zone: {{ .Values.zone | quote }}
 role: {{ .Values.role | quote }}
 deployment-id: {{ .Values.deploymentID | quote }}
 
+{{- if .Values.image.repository }}
+agent-image: {{ include "muster.image" . | quote }}
+{{- end }}
 no-console: {{ not .Values.webConsole.enabled }}
 console-url: {{ .Values.webConsole.url | quote }}
 no-json-api: {{ not .Values.jsonAPI.enabled }}

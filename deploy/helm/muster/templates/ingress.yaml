@@ -12,7 +12,9 @@ spec:
   {{- if $ingress.tls.enabled }}
   tls:
     - hosts: [{{ quote $ingress.host }}]
-      secretName: {{ required "an Ingress needs ingress.tls.secretName, or ingress.tls.enabled: false to send passwords over HTTP" $ingress.tls.secretName | quote }}
+      {{- with $ingress.tls.secretName }}
+      secretName: {{ quote . }}
+      {{- end }}
   {{- end }}
   rules:
     - host: {{ quote $ingress.host }}

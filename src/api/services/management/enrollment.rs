@@ -271,6 +271,8 @@ pub(super) async fn create_token(
         secret,
         shared_address: shared_address(service.server, &state).unwrap_or_default(),
         issuer: state.identity().config().map_or_default(|config| config.issuer.clone()),
+        ca_cert: service.server.public_ca().unwrap_or_default(),
+        agent_image: service.server.config.agent_image.clone().unwrap_or_default(),
     })
 }
 

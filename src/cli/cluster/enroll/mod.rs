@@ -18,6 +18,7 @@ use muster_base::net::dial::TrustedCertificates;
 use muster_base::net::muster_address::MusterAddress;
 use muster_pachyderm::enterprise_v2::ActivateRequest;
 use muster_proto::v1::{EnrollRequest, EnrollResponse};
+use muster_views::enrollment::folder_of;
 use muster_views::label;
 use tonic::Code;
 use tonic::transport::Uri;
@@ -224,8 +225,7 @@ impl EnrollArgs {
         let (pachd, cluster_token) = self.connect_to_pachd(invocation).await?;
         let token = self.enrollment_token_file.as_deref().map(read_token).transpose()?;
 
-        let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
-        let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
+        let folder = Folder(self.out.clone().unwrap_or_else(|| folder_of(&self.id).into()));
         let credentials =
             folder.read(CREDENTIALS)?.and_then(|text| AgentCredentials::parse(&text).ok());
         Ok(Enrollment {

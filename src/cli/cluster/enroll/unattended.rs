@@ -2,13 +2,12 @@
 //! changes of its addresses need only the credentials that the agent has got from it.
 
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use muster_base::net::address::Address;
 use muster_base::net::dial::TrustedCertificates;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_state::secret::token_digest;
-use muster_views::enrollment::{CONSOLE_CALLBACK, ID_PLACEHOLDER};
+use muster_views::enrollment::ClusterUrl;
 
 use super::folder::{CREDENTIALS, Folder};
 use super::plan::default_redirect;
@@ -25,47 +24,6 @@ const FIRST_ATTEMPT: &str = "first-attempt";
 
 /// The file with the address for users at the last complete enrollment.
 const USER_ADDRESS: &str = "user-address";
-
-/// Where `pachctl port-forward` serves Console. Pachyderm's chart expects that without its proxy.
-const FORWARDED_CONSOLE: &str = "http://localhost:4000";
-
-/// Where users reach a cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterUrl {
-    pub address: Address,
-    /// The URL of Pachyderm's proxy; none if users reach pachd itself.
-    proxy: Option<String>,
-}
-
-impl ClusterUrl {
-    /// None if pachd serves its login on the default port.
-    fn redirect(&self) -> Option<String> {
-        self.proxy.as_ref().map(|proxy| format!("{proxy}/authorization-code/callback"))
-    }
-
-    fn console_redirect(&self) -> String {
-        format!("{}{CONSOLE_CALLBACK}", self.proxy.as_deref().unwrap_or(FORWARDED_CONSOLE))
-    }
-}
-
-impl FromStr for ClusterUrl {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<ClusterUrl, Self::Err> {
-        let invalid =
-            "must be https://HOST for Pachyderm's proxy, or grpc[s]://HOST:PORT for pachd";
-        let text = text.trim().trim_end_matches('/');
-        let address: Address = text.parse().map_err(|_| invalid)?;
-        if text.starts_with("grpc://") || text.starts_with("grpcs://") {
-            return Ok(ClusterUrl { address, proxy: None });
-        }
-
-        Ok(ClusterUrl {
-            address: Address::of_url(text).ok_or(invalid)?,
-            proxy: Some(text.to_owned()),
-        })
-    }
-}
 
 /// The OIDC client of Pachyderm's Console. The operator chooses the secret, because Console needs it too.
 #[derive(Debug)]
@@ -145,9 +103,6 @@ impl UnattendedEnrollment {
         roots: TrustedCertificates,
         invocation: &Invocation,
     ) -> Result<Enrolled, Failure> {
-        if self.id == ID_PLACEHOLDER {
-            return Err(Failure::new(format!("replace {ID_PLACEHOLDER} by the ID of the cluster")));
-        }
         let root_token = read_token(&self.root_token_file)?;
         let connection = Connection::to(&self.server, None, None).trusting(roots);
         let mut server = connection.connect(invocation).await?;
@@ -244,22 +199,5 @@ impl UnattendedEnrollment {
             inputs.extend([" ", &console_redirect, " ", &secret]);
         }
         hex::encode(token_digest(inputs))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_gives_the_address_and_the_redirect() {
-        let proxy: ClusterUrl = "https://a.example/".parse().unwrap();
-        assert_eq!(proxy.address.to_string(), "grpcs://a.example:443");
-        assert_eq!(proxy.redirect().unwrap(), "https://a.example/authorization-code/callback");
-        assert_eq!(proxy.console_redirect(), "https://a.example/oauth/callback/?inline=true");
-        assert_eq!("grpc://a.example:30650".parse::<ClusterUrl>().unwrap().redirect(), None);
-        for invalid in ["a.example", "CLUSTER_URL", "https://a.example/console", "https://a:b"] {
-            invalid.parse::<ClusterUrl>().unwrap_err();
-        }
     }
 }

@@ -38,8 +38,8 @@ const RECEIVER: Step = Step {
 const CLUSTER: Step = Step {
     title: "Enroll the first cluster",
     url: "/console/enrollment",
-    purpose: "The cluster's agent enrolls it with an enrollment token.",
-    command: "muster cluster enrollment-token create --cluster ID --reusable",
+    purpose: "You get the files with which the cluster's agent enrolls it.",
+    command: "muster cluster enroll ID --url URL",
 };
 
 impl FirstSteps {

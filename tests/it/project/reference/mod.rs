@@ -3,7 +3,6 @@
 
 mod api;
 mod cli;
-mod enrollment;
 mod metrics;
 
 /// A Markdown table after an empty line; nothing without rows.

@@ -40,8 +40,7 @@ impl ManagementCard {
         let fields =
             cluster.management.iter().flat_map(|management| management_fields(management, ago));
         let failures = cluster.management.iter().flat_map(failed_conditions);
-        let enroll =
-            muster("cluster enrollment-token create --reusable").flag("--cluster", &cluster.id);
+        let enroll = muster("cluster enroll --url URL").argument(&cluster.id);
         (!cluster.enterprise_server).then(|| ManagementCard {
             facts: facts(fields),
             failures: failures

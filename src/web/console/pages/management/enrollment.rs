@@ -25,26 +25,15 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let frame =
         context.frame("Enrollment", muster("cluster enrollment-token list")).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
-    page.offer(
-        rpcs::MANAGEMENT_CREATE_ENROLLMENT_TOKEN,
-        Style::Primary,
-        "Create a token",
-        "/console/enrollment/token",
-    );
+    let creation = rpcs::MANAGEMENT_CREATE_ENROLLMENT_TOKEN;
+    page.offer(creation, Style::Primary, "Enroll a cluster", "/console/enrollment/cluster");
+    page.offer(creation, Style::Plain, "Create a token", "/console/enrollment/token");
+    let step = "The button and this command both give you the files for a cluster, and the commands that apply \
+                them. ID is the name that the cluster gets in Muster, and URL is where users reach it:";
     page.instructions = Some(Instructions {
         title: "Enroll a cluster",
-        steps: vec![
-            (
-                "Create an enrollment token, with the button above or with this command. ID is the \
-                 name that the cluster gets in Muster:",
-                muster("cluster enrollment-token create --cluster ID --reusable").to_string(),
-            ),
-            (
-                "The button and the command both show how to install the agent next to pachd. The agent enrolls its \
-                 cluster, and then applies policies and locks.",
-                String::new(),
-            ),
-        ],
+        downloads: Vec::new(),
+        steps: vec![(step.to_owned(), muster("cluster enroll ID --url URL").to_string())],
     });
     let (tokens, unmanaged, licenses) = futures::try_join!(
         enrollment_tokens::section(context),

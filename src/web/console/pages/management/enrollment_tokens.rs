@@ -1,12 +1,13 @@
 //! Enrollment tokens: their list, their creation and their revocation.
 
+use actix_web::HttpResponse;
 use muster_base::secrets::entropy;
 use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
     ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
 };
 use muster_state::rpcs;
-use muster_views::enrollment::{AgentSetup, uses_text};
+use muster_views::enrollment::uses_text;
 use muster_views::management::attributes_text;
 use tonic::Status;
 
@@ -33,9 +34,6 @@ const LIFETIMES: [(&str, &str); 5] = [
     ("604800", "7 days"),
     (REUSABLE, "10 years, reusable for one cluster"),
 ];
-
-const AUTHORITIES: [(&str, &str); 2] =
-    [("private", "A private CA"), ("public", "A public CA, or no TLS")];
 
 fn name(token: &EnrollmentToken) -> String {
     let EnrollmentToken { id, description, .. } = token;
@@ -84,22 +82,29 @@ pub(super) async fn section(context: &RequestContext) -> Result<Section, Status>
     }))
 }
 
+pub(super) const SENT_AGAIN: &str = "This form has created its token already. If you have not saved that token, revoke it and create another one.";
+
+/// Whether the browser repeats a form whose response [`show_once`] has made, as after a reload.
+pub(super) fn is_sent_again(context: &RequestContext) -> bool {
+    let form_id = context.get("form-id");
+    !form_id.is_empty() && context.cookies().get(Cookie::SentForm) == form_id
+}
+
+pub(super) fn show_once(context: &RequestContext, page: &Page<'_>) -> HttpResponse {
+    let mut response = context.show(page);
+    context.cookies().set(&mut response, Cookie::SentForm, context.get("form-id"));
+    response
+}
+
 /// The response to the form has the token, so that it is in no address and no cookie.
 pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
     let mut failure = Status::ok("");
     if context.is_post() {
-        let form_id = context.get("form-id");
-        if !form_id.is_empty() && context.cookies().get(Cookie::SentForm) == form_id {
-            let notice = "This form has created its token already. If you have not copied that token, revoke it and create another one.";
-            return Ok(context.done(PATH, notice));
+        if is_sent_again(context) {
+            return Ok(context.done(PATH, SENT_AGAIN));
         }
-
         match send(context).await {
-            Ok(created) => {
-                let mut response = context.show(&created_page(context, created));
-                context.cookies().set(&mut response, Cookie::SentForm, form_id);
-                return Ok(response);
-            }
+            Ok(created) => return Ok(show_once(context, &created_page(context, created))),
             Err(status) => failure = status,
         }
     }
@@ -131,7 +136,6 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
             .hint("Such as team=data,env=test.")
             .suggest(known.labels()),
     )
-    .field(Field::new("ca", "Issuer of Muster's certificate", "private").options(&AUTHORITIES))
     .run("Create the token", async { Err(failure) })
     .await
 }
@@ -175,24 +179,9 @@ fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse
         ("attributes", attributes(&token)),
     ]);
 
-    let (server, first_step) = if created.shared_address.is_empty() {
-        (
-            "MUSTER_ADDRESS",
-            "Save the token in the file enrollment-token. In the later steps, MUSTER_ADDRESS is \
-             the gRPC address of Muster, such as grpcs://muster.example:31650.",
-        )
-    } else {
-        (created.shared_address.as_str(), "Save the token in the file enrollment-token:")
-    };
-    let mut steps = vec![(first_step, created.secret)];
-    let setup = AgentSetup {
-        cluster: &token.cluster,
-        server,
-        issuer: &created.issuer,
-        has_private_ca: context.get("ca") == "private",
-    };
-    steps.extend(setup.steps().into_iter().map(|step| (step.explanation, step.to_paste)));
-    page.instructions = Some(Instructions { title: "Enroll a cluster with it", steps });
+    let steps =
+        vec![("Give it to the agent as its `enrollment-token`:".to_owned(), created.secret)];
+    page.instructions = Some(Instructions { title: "The token", downloads: Vec::new(), steps });
     page
 }
 

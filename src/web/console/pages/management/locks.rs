@@ -219,7 +219,11 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         let revoke = format!("pachctl auth revoke --user{}", Command::default().argument(user));
         page.instructions = (status.unmanaged > 0).then(|| Instructions {
             title: "Revoke the remaining tokens",
-            steps: vec![("Run this in each cluster that is not managed, or enroll it:", revoke)],
+            downloads: Vec::new(),
+            steps: vec![(
+                "Run this in each cluster that is not managed, or enroll it:".to_owned(),
+                revoke,
+            )],
         });
     }
     page.facts = facts(fields);

@@ -3,6 +3,7 @@
 pub(in crate::console) mod cluster;
 pub(in crate::console) mod directories;
 pub(in crate::console) mod enrollment;
+pub(in crate::console) mod enrollment_files;
 pub(in crate::console) mod enrollment_tokens;
 pub(in crate::console) mod lock_actions;
 pub(in crate::console) mod locks;
@@ -75,8 +76,10 @@ impl Style {
 
 struct Instructions {
     title: &'static str,
+    /// The names of files, each with its content in base64.
+    downloads: Vec<(&'static str, String)>,
     /// What to do, each with a text to copy, which may be empty.
-    steps: Vec<(&'static str, String)>,
+    steps: Vec<(String, String)>,
 }
 
 /// A form that sends hidden fields to the page's own address.
