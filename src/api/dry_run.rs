@@ -1,7 +1,7 @@
 //! Runs the real commands of a request on a copy of the state, with the caller's permissions. That gives
 //! the effects of a plan, and the checks before a change that takes several log entries.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use muster_log::caller::Who;
 use muster_log::command::Kind;
@@ -160,8 +160,8 @@ impl DryRun<'_> {
         if self.of_files.is_none() {
             warnings.extend(declarations::changed(self.before, &self.after));
         }
-        let mut seen = HashSet::new();
-        warnings.retain(|warning| seen.insert(warning.clone()));
+        let mut seen = BTreeSet::new();
+        warnings.retain(|warning| seen.insert((warning.kind, warning.text.clone())));
         warnings.truncate(WARNINGS_MAX);
         effects.warnings = warnings.iter().map(|warning| warning.text.clone()).collect();
         effects

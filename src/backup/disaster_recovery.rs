@@ -2,6 +2,7 @@
 //! group from one surviving replica.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -12,11 +13,11 @@ use muster_cluster::offline::{
     self, LoadedSnapshot, NewGroup, OfflineError, ReplicaSummary, StoppedReplica,
 };
 use muster_cluster::snapshot::SnapshotMeta;
-use muster_cluster::state_machine::StateMachine as _;
+use muster_cluster::state_machine::StateMachine;
 use muster_cluster::types::{ReplicaId, Timestamp};
 use muster_log::{CarriedOver, RestoreCause};
 use muster_replica::secret_counts::{SecretCounts, is_key_of_group};
-use muster_replica::{ActivationCodeCipher, Machine};
+use muster_replica::{ActivationCodeCipher, Machine, Outline};
 use muster_state::restore::{INDEX_MARGIN, RestoreOptions};
 use muster_state::{LogTime, State, invariants};
 
@@ -113,15 +114,26 @@ impl CheckedSnapshot {
 
 /// Verifies a snapshot file: checksums, state and invariants.
 pub fn verify(file: &Path) -> Result<RestorableSnapshot, RecoveryError> {
-    check_invariants(offline::read_snapshot(file)?)
+    check_invariants(offline::read_snapshot::<Machine>(file)?)
 }
 
 /// Like [`verify`], for the content of a file with this `name`.
 pub fn verify_bytes(name: &str, content: &Bytes) -> Result<RestorableSnapshot, RecoveryError> {
-    check_invariants(offline::read_snapshot_bytes(name, content)?)
+    check_invariants(offline::read_snapshot_bytes::<Machine>(name, content)?)
 }
 
-fn check_invariants(read: LoadedSnapshot<Machine>) -> Result<RestorableSnapshot, RecoveryError> {
+/// Like [`verify`], for a stream with this `name`. The state lacks the older audit records.
+pub(super) fn verify_stream(
+    name: &str,
+    input: Box<dyn Read + Send>,
+) -> Result<(SnapshotMeta, State), RecoveryError> {
+    let outline = check_invariants(offline::read_snapshot_once::<Outline>(name, input)?)?;
+    Ok((outline.meta, outline.state))
+}
+
+fn check_invariants(
+    read: LoadedSnapshot<impl StateMachine<View = State>>,
+) -> Result<RestorableSnapshot, RecoveryError> {
     let state = read.machine.view();
     match invariants::first_broken(&state) {
         Some(broken) => Err(RecoveryError::Inconsistent(broken)),

@@ -2,6 +2,7 @@
 //! describes the format.
 
 use std::fmt;
+use std::io::{self, BufRead as _, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use muster_base::secrets::data_key::KEY_TEXT_BYTES_MIN;
 use muster_base::secrets::entropy;
+use muster_system::saturating_cast;
 use sha2::{Digest as _, Sha256};
 
 const MAGIC: &[u8] = b"MUSTENC";
@@ -36,6 +38,14 @@ pub enum CipherError {
     #[error("the cryptographic library failed")]
     Library,
 }
+
+impl From<CipherError> for io::Error {
+    fn from(error: CipherError) -> io::Error {
+        io::Error::other(error)
+    }
+}
+
+pub(super) type Stream<'a> = Box<dyn Read + Send + 'a>;
 
 #[derive(Clone)]
 pub struct BackupKey {
@@ -118,40 +128,44 @@ impl BackupKeys {
         file.strip_prefix(MAGIC)?.get(1..=ID_BYTES).map(hex::encode)
     }
 
-    /// `None` without keys.
-    pub fn encrypt(&self, content: &[u8]) -> Result<Option<Vec<u8>>, CipherError> {
-        self.0.first().map(|key| encrypt(key, &entropy::bytes(), content)).transpose()
+    /// The stored form of `content`, which is unchanged without keys.
+    pub(super) fn encrypting<'a>(&self, content: Stream<'a>) -> io::Result<Stream<'a>> {
+        match self.0.first() {
+            Some(key) => encrypting(key, &entropy::bytes(), content),
+            None => Ok(content),
+        }
     }
 
-    /// Decrypts in place. A file that is not encrypted is returned as it is.
-    pub fn decrypt(&self, mut file: Vec<u8>) -> Result<Vec<u8>, CipherError> {
-        if !file.starts_with(MAGIC) {
-            return Ok(file);
+    /// The content of a stored file, and whether that was encrypted. An error may contain a [`CipherError`].
+    pub(super) fn decrypting<'a>(&self, mut file: Stream<'a>) -> io::Result<(Stream<'a>, bool)> {
+        let mut start = Vec::new();
+        file.by_ref().take(saturating_cast(HEADER_BYTES)).read_to_end(&mut start)?;
+        if !start.starts_with(MAGIC) {
+            return Ok((Box::new(Cursor::new(start).chain(file)), false));
         }
-        let truncated = || CipherError::Damaged("it is truncated");
-        let header: [u8; HEADER_BYTES] = *file.first_chunk().ok_or_else(truncated)?;
+        let header: [u8; HEADER_BYTES] =
+            start.try_into().map_err(|_| CipherError::Damaged("it is truncated"))?;
         let key = self.file_key(&header)?;
 
-        let mut read = HEADER_BYTES;
-        let mut written = 0;
-        for number in 0.. {
-            let end = file.len().min(read + CHUNK_BYTES + TAG_BYTES);
-            let is_last = end == file.len();
-            let chunk = file.get_mut(read..end).ok_or_else(truncated)?;
-            let opened = key.open_in_place(nonce(number, is_last), Aad::from(&header), chunk);
+        let open = move |nonce, chunk: &mut Vec<u8>| {
+            let opened = key.open_in_place(nonce, Aad::from(&header), chunk);
             let length = opened
                 .map_err(|_| CipherError::Damaged("a part of it was changed, moved or cut off"))?
                 .len();
-            file.copy_within(read..read + length, written);
-            read = end;
-            written += length;
-            if is_last {
-                break;
-            }
-        }
+            chunk.truncate(length);
+            Ok(())
+        };
+        Ok((Box::new(Chunks::new(file, CHUNK_BYTES + TAG_BYTES, open)), true))
+    }
 
-        file.truncate(written);
-        Ok(file)
+    /// `None` without keys.
+    pub fn encrypt(&self, content: &[u8]) -> Result<Option<Vec<u8>>, CipherError> {
+        self.0.first().map(|_| collect(self.encrypting(Box::new(content)))).transpose()
+    }
+
+    /// A file that is not encrypted is returned as it is.
+    pub fn decrypt(&self, file: Vec<u8>) -> Result<Vec<u8>, CipherError> {
+        collect(self.decrypting(Box::new(Cursor::new(file))).map(|(content, _)| content))
     }
 
     fn file_key(&self, header: &[u8; HEADER_BYTES]) -> Result<LessSafeKey, CipherError> {
@@ -178,34 +192,68 @@ impl BackupKeys {
     }
 }
 
-fn encrypt(
+/// For a stream in memory, which can fail only by its content.
+fn collect(stream: io::Result<Stream<'_>>) -> Result<Vec<u8>, CipherError> {
+    let mut bytes = Vec::new();
+    let read = stream.and_then(|mut stream| stream.read_to_end(&mut bytes));
+    read.map_err(|error| error.downcast().unwrap_or(CipherError::Library))?;
+    Ok(bytes)
+}
+
+fn encrypting<'a>(
     key: &BackupKey,
     salt: &[u8; SALT_BYTES],
-    content: &[u8],
-) -> Result<Vec<u8>, CipherError> {
+    content: Stream<'a>,
+) -> io::Result<Stream<'a>> {
     let mut header = [MAGIC, &[VERSION], &key.id, salt].concat();
     header.extend(checksum(&header));
     let key = key.file_key(salt)?;
 
-    let chunks = content.len().div_ceil(CHUNK_BYTES).max(1);
-    let mut file = Vec::with_capacity(HEADER_BYTES + content.len() + chunks * TAG_BYTES);
-    file.extend_from_slice(&header);
+    let start = Cursor::new(header.clone());
+    let seal = move |nonce, chunk: &mut Vec<u8>| {
+        key.seal_in_place_append_tag(nonce, Aad::from(&header), chunk)
+            .map_err(|_| CipherError::Library)
+    };
+    Ok(Box::new(start.chain(Chunks::new(content, CHUNK_BYTES, seal))))
+}
 
-    let mut remaining = content;
-    for number in 0.. {
-        let chunk;
-        (chunk, remaining) = remaining.split_at(remaining.len().min(CHUNK_BYTES));
-        let start = file.len();
-        file.extend_from_slice(chunk);
-        let (_, chunk) = file.split_at_mut(start);
-        let nonce = nonce(number, remaining.is_empty());
-        let tag = key.seal_in_place_separate_tag(nonce, Aad::from(&header), chunk);
-        file.extend_from_slice(tag.map_err(|_| CipherError::Library)?.as_ref());
-        if remaining.is_empty() {
-            break;
+/// Converts a stream one chunk at a time. Even an empty stream has one chunk.
+struct Chunks<'a, F> {
+    input: BufReader<Stream<'a>>,
+    size: u64,
+    convert: F,
+    /// The number of the next chunk; none after the last.
+    next: Option<u64>,
+    converted: Cursor<Vec<u8>>,
+}
+
+impl<'a, F: Fn(Nonce, &mut Vec<u8>) -> Result<(), CipherError>> Chunks<'a, F> {
+    fn new(input: Stream<'a>, size: usize, convert: F) -> Self {
+        Chunks {
+            input: BufReader::new(input),
+            size: saturating_cast(size),
+            convert,
+            next: Some(0),
+            converted: Cursor::default(),
         }
     }
-    Ok(file)
+}
+
+impl<F: Fn(Nonce, &mut Vec<u8>) -> Result<(), CipherError>> Read for Chunks<'_, F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.converted.fill_buf()?.is_empty()
+            && let Some(number) = self.next
+        {
+            let mut chunk = std::mem::take(&mut self.converted).into_inner();
+            chunk.clear();
+            self.input.by_ref().take(self.size).read_to_end(&mut chunk)?;
+            let is_last = self.input.fill_buf()?.is_empty();
+            (self.convert)(nonce(number, is_last), &mut chunk)?;
+            self.converted = Cursor::new(chunk);
+            self.next = (!is_last).then_some(number + 1);
+        }
+        self.converted.read(buffer)
+    }
 }
 
 /// The number detects moved chunks, and the mark of the last one a truncation between chunks.
@@ -250,7 +298,12 @@ mod tests {
     /// The digest is that of a file made from the manual's description with Python's `cryptography`.
     #[test]
     fn the_format_is_the_documented_one() {
-        let file = encrypt(&keys("a").0[0], &[7; 32], &content(CHUNK_BYTES + 1)).unwrap();
+        let file = collect(encrypting(
+            &keys("a").0[0],
+            &[7; 32],
+            Box::new(Cursor::new(content(CHUNK_BYTES + 1))),
+        ))
+        .unwrap();
         let expected = "1ad6541debf0727a5c6521a68468189b2250c19537cae9ee5a58dc8d8f424716";
         assert_eq!(hex::encode(Sha256::digest(file)), expected);
     }

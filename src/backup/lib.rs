@@ -12,6 +12,7 @@ mod name;
 mod retention;
 mod schedule;
 mod store;
+mod transfer;
 
 pub use cloud::Cloud;
 pub use destination::Destination;
@@ -19,7 +20,7 @@ pub use encryption::{BackupKey, BackupKeys, CipherError};
 pub use name::{BackupKind, BackupName, whole_seconds};
 pub use retention::Retention;
 pub use schedule::Schedule;
-pub use store::{BackupError, BackupStore, StoredBackup};
+pub use store::{BackupError, BackupStore, ExaminedBackup, StoredBackup};
 
 #[derive(Clone, Debug)]
 pub struct BackupOptions {

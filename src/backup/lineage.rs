@@ -163,7 +163,7 @@ pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
     newest.into_iter().map(|it| it.name).collect()
 }
 
-/// Leaves out the backups of test copies: groups that ran beside a related group, and whose newest
+/// Leaves out the damaged backups, and those of test copies: groups that ran beside a related group, and whose newest
 /// backup shows that they were neither confirmed nor reached by a cluster. `may_be_copy` reads that
 /// from a backup, and is called only for groups that ran at the same time.
 pub async fn without_copies<F: Future<Output = bool>>(
@@ -171,6 +171,7 @@ pub async fn without_copies<F: Future<Output = bool>>(
     may_be_copy: impl Fn(BackupName) -> F,
 ) -> Vec<StoredBackup> {
     let mut kept = backups.to_vec();
+    kept.retain(|backup| !backup.is_damaged);
     let mut checked = BTreeSet::new();
     // Without one copy, the group beside it may no longer be suspect.
     while let Some(newest) = suspects(&kept).into_iter().find(|it| !checked.contains(&it.group)) {
@@ -276,7 +277,7 @@ mod tests {
     fn stored(group: GroupId, named: i64, written: i64) -> StoredBackup {
         let name = BackupName::new(group, named * HOUR, BackupKind::Scheduled);
         let written = Timestamp(u64::try_from(written * HOUR).unwrap() * 1_000_000);
-        StoredBackup { name, bytes: 1, written }
+        StoredBackup { name, bytes: 1, written, is_damaged: false }
     }
 
     fn restored_from(at: usize, backups: &[StoredBackup]) -> GroupId {

@@ -1,32 +1,34 @@
-//! Reads, writes and verifies the backups of a destination, in memory.
+//! Reads, writes and verifies the backups of a destination.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, Permissions};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use bytes::Bytes;
-use futures::TryStreamExt as _;
+use muster_cluster::offline::OfflineError;
+use muster_cluster::snapshot::{SnapshotError, SnapshotMeta};
 use muster_cluster::types::Timestamp;
+use muster_state::State;
 use muster_system::saturating_cast;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
-use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
-use tokio::io::AsyncReadExt as _;
+use object_store::{ObjectStore, ObjectStoreExt as _};
 
 use super::cloud::errors;
 use super::cloud::transport::Progress;
 use super::destination::Destination;
 use super::disaster_recovery::{self, CheckedSnapshot, RecoveryError, RestorableSnapshot};
-use super::encryption::{BackupKeys, CipherError};
+use super::encryption::{BackupKeys, CipherError, Stream};
 use super::name::BackupName;
+use super::transfer::{self, Upload, blocking};
 
-/// The progress of an upload is noticed after each part of this size.
-const PART_BYTES: usize = 256 * 1024;
+/// A file with a backup's name and this ending marks that backup. Backups may be immutable.
+const DAMAGE_MARK: &str = ".damaged";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -42,8 +44,8 @@ pub enum BackupError {
     Cipher(#[from] CipherError),
     #[error(transparent)]
     Verification(#[from] RecoveryError),
-    #[error("{damage}; the damaged backup cannot be renamed: {refusal}")]
-    NotRenamed { damage: String, refusal: String },
+    #[error("{damage}; the damaged backup cannot be marked: {refusal}")]
+    NotMarked { damage: String, refusal: String },
     /// The replica has no quorum, or cannot save its state.
     #[error("cannot take a snapshot: {0}")]
     Snapshot(String),
@@ -84,6 +86,17 @@ pub struct StoredBackup {
     pub bytes: u64,
     /// By the clock of the store.
     pub written: Timestamp,
+    /// See [`BackupStore::mark_damaged`].
+    pub is_damaged: bool,
+}
+
+/// A backup that was verified. Its state lacks the older audit records, so it cannot be restored.
+#[derive(Debug)]
+pub struct ExaminedBackup {
+    pub meta: SnapshotMeta,
+    pub state: State,
+    /// The size of the stored file.
+    pub bytes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -142,49 +155,86 @@ impl BackupStore {
 
     /// The backups of all groups, oldest first. Other files are ignored.
     pub async fn list(&self) -> Result<Vec<StoredBackup>, BackupError> {
-        let mut backups = if let Destination::Folder(folder) = &self.destination {
+        let files = if let Destination::Folder(folder) = &self.destination {
             let folder = folder.clone();
             blocking(move || list_folder(&folder).map_err(BackupError::io("read the directory")))
                 .await?
         } else {
             let objects = self.objects.list_with_delimiter(None).await?.objects;
-            let backups = objects.into_iter().filter_map(|object| {
-                let name = BackupName::parse(object.location.as_ref())?;
-                let written = u64::try_from(object.last_modified.timestamp_micros()).unwrap_or(0);
-                Some(StoredBackup { name, bytes: object.size, written: Timestamp(written) })
+            let files = objects.into_iter().map(|object| ListedFile {
+                name: object.location.to_string(),
+                bytes: object.size,
+                written: Timestamp(
+                    u64::try_from(object.last_modified.timestamp_micros()).unwrap_or(0),
+                ),
             });
-            backups.collect()
+            files.collect()
         };
+
+        let marked: BTreeSet<&str> =
+            files.iter().filter_map(|it| it.name.strip_suffix(DAMAGE_MARK)).collect();
+        let backup = |ListedFile { name, bytes, written }: &ListedFile| {
+            let is_damaged = marked.contains(name.as_str());
+            Some(StoredBackup {
+                name: BackupName::parse(name)?,
+                bytes: *bytes,
+                written: *written,
+                is_damaged,
+            })
+        };
+        let mut backups: Vec<StoredBackup> = files.iter().filter_map(backup).collect();
         backups.sort_by_key(|backup| backup.name);
         Ok(backups)
     }
 
-    /// Encrypts a backup if there are keys, and writes it atomically. Returns false, and changes
-    /// nothing, if it exists already.
-    pub async fn write(&self, name: BackupName, content: Bytes) -> Result<bool, BackupError> {
-        let keys = self.keys.clone();
-        let file =
-            blocking(move || Ok(keys.encrypt(&content)?.map_or(content, Bytes::from))).await?;
-        let parts = file.chunks(PART_BYTES).map(|part| file.slice_ref(part)).collect();
-        let mut options = PutOptions::from(PutMode::Create);
-        options.extensions.insert(self.progress.clone());
-        match self.objects.put_opts(&location(name), parts, options).await {
-            Ok(_) => (),
-            Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
-            Err(error) => return Err(BackupError::Store(errors::explain_upload(&error))),
-        }
-        if let Destination::Folder(folder) = &self.destination {
-            self.progress.report(file.len(), saturating_cast::<u64>(file.len()));
-            let path = folder.join(name.to_string());
-            // Some network file systems have no permissions.
-            drop(tokio::fs::set_permissions(path, Permissions::from_mode(0o600)).await);
-        }
-        Ok(true)
+    /// Encrypts a backup of so many `bytes` if there are keys, writes it atomically, and returns the size of the
+    /// stored file. Returns none, and changes nothing, if it exists already.
+    pub async fn write(
+        &self,
+        name: BackupName,
+        content: impl Read + Send + 'static,
+        bytes: u64,
+    ) -> Result<Option<u64>, BackupError> {
+        let content = self.keys.encrypting(Box::new(content)).map_err(stream_error)?;
+        self.create_file(name.to_string(), content, bytes).await
+    }
+
+    async fn create_file(
+        &self,
+        name: String,
+        content: Stream<'static>,
+        bytes: u64,
+    ) -> Result<Option<u64>, BackupError> {
+        let Destination::Folder(folder) = self.destination.clone() else {
+            let upload = Upload {
+                objects: &*self.objects,
+                location: name.into(),
+                progress: &self.progress,
+                expected_bytes: bytes,
+            };
+            return upload.run(content).await;
+        };
+        let create = move || {
+            transfer::create_file(&folder, &name, content)
+                .map_err(BackupError::io("write the backup"))
+        };
+        let stored = blocking(create).await?;
+        self.progress.report(saturating_cast(bytes), bytes);
+        Ok(stored)
     }
 
     /// Reads and decrypts a backup, and verifies its checksums, state and invariants.
     pub async fn load(&self, name: BackupName) -> Result<RestorableSnapshot, BackupError> {
-        Ok(self.load_with_size(name).await?.0)
+        let keys = self.keys.clone();
+        let found = self.objects.get(&location(name)).await?;
+        transfer::download(found, &self.progress, move |file| {
+            let (mut stream, was_encrypted) = keys.decrypting(file).map_err(stream_error)?;
+            let mut content = Vec::new();
+            stream.read_to_end(&mut content).map_err(stream_error)?;
+            let snapshot = disaster_recovery::verify_bytes(&name.to_string(), &content.into())?;
+            Ok(RestorableSnapshot { was_encrypted, ..snapshot })
+        })
+        .await
     }
 
     /// Like [`BackupStore::load`], and also accepts a backup of a later feature level.
@@ -197,61 +247,57 @@ impl BackupStore {
         Ok(CheckedSnapshot::of(verified)?)
     }
 
-    /// Like [`BackupStore::load`], with the bytes of the stored file.
-    pub async fn load_with_size(
-        &self,
-        name: BackupName,
-    ) -> Result<(RestorableSnapshot, u64), BackupError> {
-        let file = self.download(name).await?;
+    /// Makes the checks of [`BackupStore::load`] with little memory.
+    pub async fn examine(&self, name: BackupName) -> Result<ExaminedBackup, BackupError> {
         let keys = self.keys.clone();
-        let bytes = saturating_cast::<u64>(file.len());
-        blocking(move || {
-            let was_encrypted = BackupKeys::id_in(&file).is_some();
-            let content = keys.decrypt(file)?.into();
-            let snapshot = disaster_recovery::verify_bytes(&name.to_string(), &content)?;
-            Ok((RestorableSnapshot { was_encrypted, ..snapshot }, bytes))
+        let found = self.objects.get(&location(name)).await?;
+        let bytes = found.meta.size;
+        transfer::download(found, &self.progress, move |file| {
+            let (content, _) = keys.decrypting(file).map_err(stream_error)?;
+            match disaster_recovery::verify_stream(&name.to_string(), content) {
+                Ok((meta, state)) => Ok(ExaminedBackup { meta, state, bytes }),
+                Err(RecoveryError::Data(OfflineError::Snapshot(SnapshotError::Io {
+                    source,
+                    ..
+                }))) => Err(stream_error(source)),
+                Err(error) => Err(error.into()),
+            }
         })
         .await
     }
 
-    async fn download(&self, name: BackupName) -> Result<Vec<u8>, BackupError> {
-        let failed = BackupError::io("read the backup");
-        let found = self.objects.get(&location(name)).await?;
-        let mut content = Vec::new();
-        let total = found.meta.size;
-        let reserved = content.try_reserve_exact(saturating_cast::<usize>(total));
-        reserved.map_err(|error| failed(error.into()))?;
-        match found.payload {
-            // The stream of `object_store` would change threads for every 8 KiB.
-            GetResultPayload::File(file, _) => {
-                let mut file = tokio::fs::File::from_std(file).take(total);
-                while file.limit() > 0 && file.read_buf(&mut content).await.map_err(&failed)? > 0 {
-                    self.progress.report(content.len(), total);
-                }
-            }
-            GetResultPayload::Stream(mut chunks) => {
-                while let Some(chunk) = chunks.try_next().await? {
-                    content.extend_from_slice(&chunk);
-                    self.progress.report(content.len(), total);
-                }
-            }
-        }
-        Ok(content)
-    }
-
     /// A backup that does not exist is not an error: the previous leader may have deleted it.
-    pub async fn delete(&self, name: BackupName) -> Result<(), BackupError> {
-        match self.objects.delete(&location(name)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
+    pub async fn delete(&self, backup: StoredBackup) -> Result<(), BackupError> {
+        let mark = backup.is_damaged.then(|| format!("{}{DAMAGE_MARK}", backup.name).into());
+        for file in [location(backup.name)].into_iter().chain(mark) {
+            match self.objects.delete(&file).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => (),
+                Err(error) => return Err(error.into()),
+            }
         }
+        Ok(())
     }
 
-    /// Appends `.damaged` to the name, so that the file no longer counts as a backup.
+    /// Lists will show the damage, and no restore will choose the backup by itself.
     pub async fn mark_damaged(&self, name: BackupName) -> Result<(), BackupError> {
-        let damaged = ObjectPath::from(format!("{name}.damaged"));
-        Ok(self.objects.rename(&location(name), &damaged).await?)
+        let text = "Muster has found this backup damaged.\n".as_bytes();
+        self.create_file(format!("{name}{DAMAGE_MARK}"), Box::new(text), 0).await.map(drop)
     }
+}
+
+fn stream_error(error: io::Error) -> BackupError {
+    error.downcast().map_or_else(BackupError::io("read the backup"), BackupError::Cipher)
+}
+
+/// Whether a file is a backup or the mark of one.
+pub(super) fn is_own_file(name: &str) -> bool {
+    BackupName::parse(name.strip_suffix(DAMAGE_MARK).unwrap_or(name)).is_some()
+}
+
+struct ListedFile {
+    name: String,
+    bytes: u64,
+    written: Timestamp,
 }
 
 fn location(name: BackupName) -> ObjectPath {
@@ -259,11 +305,11 @@ fn location(name: BackupName) -> ObjectPath {
 }
 
 /// `object_store` fails at a name that is not UTF-8 and at a loop of links, whatever the file is.
-fn list_folder(folder: &Path) -> io::Result<Vec<StoredBackup>> {
-    let mut backups = Vec::new();
+fn list_folder(folder: &Path) -> io::Result<Vec<ListedFile>> {
+    let mut files = Vec::new();
     for entry in folder.read_dir()? {
         let path = entry?.path();
-        let Some(name) = path.file_name().and_then(OsStr::to_str).and_then(BackupName::parse)
+        let Some(name) = path.file_name().and_then(OsStr::to_str).filter(|it| is_own_file(it))
         else {
             continue;
         };
@@ -276,16 +322,9 @@ fn list_folder(folder: &Path) -> io::Result<Vec<StoredBackup>> {
         };
         let written = file.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         let written = Timestamp(saturating_cast::<u64>(written.as_micros()));
-        backups.push(StoredBackup { name, bytes: file.len(), written });
+        files.push(ListedFile { name: name.to_owned(), bytes: file.len(), written });
     }
-    Ok(backups)
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
-) -> Result<T, BackupError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| BackupError::io("process the backup")(error.into()))?
+    Ok(files)
 }
 
 #[cfg(test)]
@@ -298,9 +337,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = BackupStore::open(&Destination::Folder(folder.path().into())).unwrap();
         let name = BackupName { seconds: 1, group: 1, kind: BackupKind::Scheduled };
-        let writes = (0..8).map(|writer| store.write(name, vec![writer; 1000].into()));
+        let writes = (0..8).map(|writer| store.write(name, io::repeat(writer).take(1000), 1000));
         let created = futures::future::try_join_all(writes).await.unwrap();
-        let winners: Vec<u8> = (0..8).filter(|writer| created[usize::from(*writer)]).collect();
+        let winners: Vec<u8> =
+            (0..8).filter(|writer| created[usize::from(*writer)].is_some()).collect();
         assert_eq!(winners.len(), 1);
         let content = fs::read(folder.path().join(name.to_string())).unwrap();
         assert_eq!(content, [winners[0]; 1000]);
@@ -339,9 +379,28 @@ mod tests {
         let store = store.with_progress(move |done, total| sender.send((done, total)).unwrap());
         let name = BackupName { seconds: 1, group: 1, kind: BackupKind::Scheduled };
         let content = b"abcde".repeat(1_000_000);
-        store.write(name, content.clone().into()).await.unwrap();
+        store.write(name, io::Cursor::new(content), 5_000_000).await.unwrap();
         assert_eq!(reports.try_iter().last(), Some((5_000_000, 5_000_000)));
-        assert!(store.download(name).await.unwrap() == content);
+        assert!(store.load(name).await.unwrap_err().is_damage());
         assert_eq!(reports.try_iter().last(), Some((5_000_000, 5_000_000)));
+    }
+
+    #[tokio::test]
+    async fn a_mark_stays_until_its_backup_is_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = BackupStore::open(&Destination::Folder(folder.path().into())).unwrap();
+        let name = |seconds| BackupName { seconds, group: 1, kind: BackupKind::Scheduled };
+        for seconds in [1, 2] {
+            store.write(name(seconds), io::empty(), 0).await.unwrap();
+        }
+        assert!(store.examine(name(2)).await.unwrap_err().is_damage());
+        store.mark_damaged(name(2)).await.unwrap();
+
+        let listed = store.list().await.unwrap();
+        assert_eq!(listed.iter().map(|it| it.is_damaged).collect::<Vec<_>>(), [false, true]);
+        let usable = crate::lineage::without_copies(&listed, |_| async { false }).await;
+        assert_eq!(crate::lineage::latest(&usable), [name(1)]);
+        store.delete(listed[1]).await.unwrap();
+        assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     }
 }

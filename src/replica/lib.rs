@@ -42,7 +42,7 @@ use tokio::time::Instant;
 pub use self::call::{Call, CallError, NotDone, ReadConsistency};
 pub use self::code_cipher::ActivationCodeCipher;
 use self::health::{HealthProblem, HealthResults, StateDigest};
-pub use self::machine::Machine;
+pub use self::machine::{Machine, Outline};
 pub use self::origin::{ApiRequest, CallOrigin};
 pub use self::proposer::{CommittedReply, Proposer};
 pub use self::reader::{Reader, StateRead};

@@ -53,15 +53,62 @@ impl StateMachine for Machine {
     }
 
     fn load(records: &mut dyn Iterator<Item = Bytes>) -> Result<Machine, LoadError> {
-        // One record at a time: all of them together need half as much memory as the state.
-        let mut undecodable = None;
-        let decoded = records
-            .map_while(|bytes| Record::decode(bytes).map_err(|it| undecodable = Some(it)).ok());
-        let state = State::from_records(decoded);
-        match undecodable {
-            Some(error) => Err(LoadError::Damaged(error.to_string())),
-            None => state.map(Machine).map_err(|error| load_error(&error)),
-        }
+        load(records, |decoded| State::from_records(decoded)).map(Machine)
+    }
+}
+
+/// Checks a snapshot with little memory: see [`State::outline_of_records`].
+#[derive(Clone, Debug)]
+pub struct Outline(Machine);
+
+impl StateMachine for Outline {
+    type View = State;
+
+    const FORMAT: u32 = Machine::FORMAT;
+    const FLOOR: u32 = Machine::FLOOR;
+
+    fn empty() -> Outline {
+        Outline(Machine::empty())
+    }
+
+    fn apply(&mut self, entry: CommittedCommand<'_>) -> Bytes {
+        self.0.apply(entry)
+    }
+
+    fn format(&self) -> u32 {
+        self.0.format()
+    }
+
+    fn set_format(&mut self, format: u32) {
+        self.0.set_format(format);
+    }
+
+    fn view(&self) -> State {
+        self.0.view()
+    }
+
+    fn save(view: &State) -> Box<dyn Iterator<Item = Bytes> + Send + '_> {
+        Machine::save(view)
+    }
+
+    fn load(records: &mut dyn Iterator<Item = Bytes>) -> Result<Outline, LoadError> {
+        load(records, State::outline_of_records).map(Machine).map(Outline)
+    }
+}
+
+fn load(
+    records: &mut dyn Iterator<Item = Bytes>,
+    build: fn(&mut dyn Iterator<Item = Record>) -> Result<State, StateLoadError>,
+) -> Result<State, LoadError> {
+    // One record at a time: all of them together need half as much memory as the state.
+    let mut undecodable = None;
+    let state = build(
+        &mut records
+            .map_while(|bytes| Record::decode(bytes).map_err(|it| undecodable = Some(it)).ok()),
+    );
+    match undecodable {
+        Some(error) => Err(LoadError::Damaged(error.to_string())),
+        None => state.map_err(|error| load_error(&error)),
     }
 }
 

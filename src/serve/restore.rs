@@ -245,6 +245,12 @@ pub(super) async fn load(
     // A backup that no location has must fail before it is announced.
     backups.location_of(name)?;
 
+    for damaged in
+        backups.all.iter().filter(|it| it.is_damaged && it.name > name && wanted.is_none())
+    {
+        tracing::warn!(name = %damaged.name, "skipping a newer backup, which is marked as damaged");
+    }
+
     on_selected(name);
     let snapshot = backups.read(name).await?;
     let newer = if wanted.is_some() {

@@ -13,7 +13,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::management::access_gaps::GapKind;
 use crate::management::history::facts::{self, about, name};
-use crate::management::history::{OWN_SCOPE, RECORD_INTERVAL_MAX};
+use crate::management::history::{OWN_SCOPE, RECORD_INTERVAL_MAX, ScopeHistory};
 use crate::management::locks::was_locked;
 use crate::{LogTime, State, limits};
 
@@ -82,7 +82,7 @@ impl State {
         let mut changes = Vec::new();
         for (id, holding) in scopes {
             let mut begun = holding;
-            for fact in history.get(id).into_iter().flat_map(|scope| scope.observed()) {
+            for fact in history.get(id).into_iter().flat_map(ScopeHistory::observed) {
                 if !take_same(&mut begun, fact) {
                     changes.push((id, false, fact.clone()));
                 }

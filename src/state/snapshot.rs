@@ -56,6 +56,12 @@ pub enum StateLoadError {
     FieldDamaged(&'static str),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OldAuditRecords {
+    Keep,
+    Forget,
+}
+
 impl State {
     /// All records, each below 1 MiB. Order and chunks depend only on the content.
     pub fn records(&self) -> impl Iterator<Item = Record> + Send + '_ {
@@ -141,8 +147,22 @@ impl State {
     pub fn from_records(
         records: impl IntoIterator<Item = Record>,
     ) -> Result<State, StateLoadError> {
-        let mut records = records.into_iter();
-        let Some(Kind::Summary(summary)) = records.next().and_then(|record| record.kind) else {
+        State::load_all(&mut records.into_iter(), OldAuditRecords::Keep)
+    }
+
+    /// Makes the same checks as [`State::from_records`], but keeps only the newest audit records. The others are
+    /// most of an old state.
+    pub fn outline_of_records(
+        records: &mut dyn Iterator<Item = Record>,
+    ) -> Result<State, StateLoadError> {
+        State::load_all(records, OldAuditRecords::Forget)
+    }
+
+    fn load_all(
+        records: &mut dyn Iterator<Item = Record>,
+        old: OldAuditRecords,
+    ) -> Result<State, StateLoadError> {
+        let Some(Kind::Summary(mut summary)) = records.next().and_then(|record| record.kind) else {
             return Err(StateLoadError::SummaryMisplaced);
         };
         if !(level::OLDEST..=level::NEWEST).contains(&summary.format) {
@@ -154,7 +174,12 @@ impl State {
         state.fleet.deleted.forgotten_until = summary.clusters_forgotten_until();
         state.fleet.start_after(state.index);
         for record in records {
-            state.load(record.kind.ok_or(StateLoadError::KindUnknown)?)?;
+            let kind = record.kind.ok_or(StateLoadError::KindUnknown)?;
+            if old == OldAuditRecords::Forget && matches!(kind, Kind::AuditBlock(_)) {
+                let forgotten = count(state.audit.forget_chain());
+                summary.audit_records = summary.audit_records.wrapping_sub(forgotten);
+            }
+            state.load(kind)?;
         }
 
         state.check_against(&summary)?;

@@ -100,6 +100,14 @@ pub fn read_snapshot_bytes<M: StateMachine>(
     load_snapshot(name, snapshot::read_bytes(name, content)?)
 }
 
+/// Like [`read_snapshot`], for a stream with this `name`. The metadata lacks the digest.
+pub fn read_snapshot_once<M: StateMachine>(
+    name: &str,
+    input: Box<dyn io::Read + Send>,
+) -> Result<LoadedSnapshot<M>, OfflineError> {
+    load_snapshot(name, snapshot::read_once(name, input)?)
+}
+
 fn load_snapshot<M: StateMachine>(
     name: &str,
     mut chunks: SnapshotReader,

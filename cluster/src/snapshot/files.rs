@@ -289,6 +289,13 @@ pub fn read_bytes(name: &str, content: &Bytes) -> Result<SnapshotReader, Snapsho
     reader(open, name, meta)
 }
 
+/// Reads a snapshot in one pass, which verifies it only as it goes. The metadata lacks the digest.
+pub fn read_once(name: &str, input: Box<dyn Read + Send>) -> Result<SnapshotReader, SnapshotError> {
+    let (reader, meta) = read_header(input, name)?;
+    let chunks = Chunks { name: name.to_owned(), reader: Some(reader) };
+    Ok(SnapshotReader { meta, chunks: Box::new(chunks) })
+}
+
 fn reader(
     open: impl Fn() -> Result<Box<dyn Read + Send>, SnapshotError>,
     name: &str,

@@ -13,7 +13,7 @@ mod meta;
 #[cfg(test)]
 mod tests;
 
-pub use files::{FileSnapshots, SnapshotInfo, inspect, read, read_bytes};
+pub use files::{FileSnapshots, SnapshotInfo, inspect, read, read_bytes, read_once};
 pub use folder::{DraftFile, SnapshotFolder};
 pub use memory::MemorySnapshots;
 

@@ -26,7 +26,7 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn read(&mut self, state: &State) {
-        if let Some(index) = state.audit().last_change_after(self.read_index) {
+        if let Some(index) = state.last_change_after(self.read_index) {
             self.last_change_index = index;
         }
         self.read_index = state.index();
@@ -49,15 +49,17 @@ impl Backups {
         &self,
         store: &BackupStore,
     ) -> Result<StoredBackup, BackupError> {
-        let (index, content) = self.snapshot().await?;
-        let name = BackupName::new(self.group(), self.now(), BackupKind::Change(index));
-        store.write(name, content.into()).await?;
-        let bytes = match store.load_with_size(name).await {
-            Ok((_, bytes)) => bytes,
+        let (meta, snapshot) = self.snapshot().await?;
+        let name = BackupName::new(self.group(), self.now(), BackupKind::Change(meta.index));
+        self.upload(store, name, snapshot).await?;
+        let stored =
+            StoredBackup { name, bytes: 0, written: self.server.replica.time(), is_damaged: false };
+        let bytes = match store.examine(name).await {
+            Ok(examined) => examined.bytes,
             Err(error) => {
                 // Each retry would otherwise leave one more file, and a restore would choose it.
                 if error.is_damage() {
-                    drop(store.delete(name).await);
+                    drop(store.delete(stored).await);
                 }
                 return Err(error);
             }
@@ -67,22 +69,25 @@ impl Backups {
         if let Err(error) = self.delete_earlier_changes(store).await {
             tracing::debug!(%error, "cannot delete an earlier backup of changes yet");
         }
-        Ok(StoredBackup { name, bytes, written: self.server.replica.time() })
+        Ok(StoredBackup { bytes, ..stored })
     }
 
     async fn delete_earlier_changes(&self, store: &BackupStore) -> Result<(), BackupError> {
         // After a rollback, the backups from before have the lost changes.
         let restored = self.server.reader.with_local(|state| state.quarantine().since());
         let restored = restored.map_or(0, |time| saturating_cast::<i64>(time.as_seconds()));
-        let mut names: Vec<BackupName> = store.list().await?.iter().map(|it| it.name).collect();
-        names.retain(|name| {
+        let mut backups = store.list().await?;
+        backups.retain(|StoredBackup { name, .. }| {
             name.belongs_to(self.group())
                 && matches!(name.kind, BackupKind::Change(_))
                 && name.seconds >= restored
         });
-        names.truncate(names.len().saturating_sub(KEPT));
-        for name in names {
-            store.delete(name).await?;
+        let Some(oldest_kept) = backups.iter().rev().filter(|it| !it.is_damaged).nth(KEPT - 1)
+        else {
+            return Ok(());
+        };
+        for backup in backups.iter().filter(|it| it.name < oldest_kept.name) {
+            store.delete(*backup).await?;
         }
         Ok(())
     }

@@ -2,10 +2,10 @@
 
 use muster_backup::{BackupError, BackupName, BackupOptions, StoredBackup};
 
-use super::share;
+use super::{Backups, share};
 use crate::context::ServerContext;
 
-/// Writes and verifies it. The caller must have made a linearizable read, so that it has all writes.
+/// Writes and verifies it.
 pub async fn write(
     server: &'static ServerContext,
     options: &'static BackupOptions,
@@ -13,13 +13,13 @@ pub async fn write(
     let destination = &options.destination;
     let store = share::open(server, destination).await?;
 
-    let saved = server.replica.group().save_snapshot().await;
-    let (meta, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
-    let content = tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))?;
+    let backups = Backups { server, options };
+    let (meta, snapshot) = backups.snapshot().await?;
     let name = BackupName::manual(meta.group, meta.time, meta.index);
-    store.write(name, content.into()).await?;
+    backups.upload(&store, name, snapshot).await?;
 
-    let (_, bytes) = store.load_with_size(name).await?;
+    let stored = backups.verify(&store, name, server.replica.time()).await?.stored;
+    let bytes = stored.bytes;
     tracing::info!(%name, %destination, bytes, "manual backup written and verified");
-    Ok(StoredBackup { name, bytes, written: server.replica.time() })
+    Ok(stored)
 }

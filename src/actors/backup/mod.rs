@@ -1,7 +1,7 @@
 //! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
 //! ones. It also writes one after each administrative change. It runs only if a destination is set.
 //!
-//! Messages: [`BackUpSoon`].
+//! Messages: [`BackUpSoon`], and the sizes of backups that need no further reading.
 //! Timers: the checks whether a backup is due, and whether the newest one exists. A former leader
 //! whose backups have failed keeps trying, because nothing else would show that they work again.
 //!
@@ -9,7 +9,7 @@
 //! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
 //!
 //! A new leader writes one backup for all that were missed.
-//! A backup that fails its verification is renamed to `NAME.damaged` and written again. If the
+//! A backup that fails its verification is marked as damaged, and another one is written. If the
 //! newest backup has neither a license nor clusters, the first of either causes another backup.
 
 mod changes;
@@ -25,17 +25,20 @@ use std::time::Duration;
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_backup::{
-    BackupError, BackupKind, BackupName, BackupOptions, BackupStore, StoredBackup, whole_seconds,
+    BackupError, BackupKind, BackupName, BackupOptions, BackupStore, ExaminedBackup, StoredBackup,
+    whole_seconds,
 };
 use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::telemetry::to_f64;
+use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::{GroupId, Timestamp};
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::State;
+use tokio::fs::File;
 use tokio::time::{Instant, timeout};
 
 use self::changes::Changes;
-use self::presence::{CheckPresence, Presence};
+use self::presence::{CheckPresence, KnownSize, Presence};
 use super::ENTRY_TIMEOUT;
 use super::monitor::{BackupFailed, BackupWritten};
 use crate::context::ServerContext;
@@ -50,6 +53,9 @@ const LISTING_TIME_MAX: Duration = Duration::from_secs(20);
 /// backup.
 const DELETION_LOG_INTERVAL: Duration = Duration::from_hours(1);
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
+/// Each attempt writes the whole state, so with a full destination the pause is this many times as long.
+const FULL_PAUSE_FACTOR: u32 = 100;
+const FULL_PAUSE_MAX: Duration = Duration::from_mins(15);
 /// How far the time of the previous leader may have been ahead.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// After each backup, deleting stops at this many refusals. An immutability policy can protect
@@ -57,6 +63,7 @@ const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// too.
 const REFUSED_DELETIONS_MAX: usize = 100;
 const NO_RESPONSE: &str = "the destination does not respond";
+const NO_SPACE: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
 const RETENTION_SETTINGS: [&str; 4] =
     ["backup-keep", "backup-max-age", "backup-keep-daily", "backup-keep-weekly"];
 
@@ -83,8 +90,6 @@ struct Retry {
 struct StoreStatus {
     /// The last backup that this replica has verified.
     verified: Option<VerifiedBackup>,
-    /// The last backup of changes that this replica has written and read back.
-    verified_change: Option<StoredBackup>,
     /// The highest log index of the backups that this replica has verified.
     saved_index: u64,
     /// The backups that this process has written, or has compared with the log.
@@ -114,6 +119,15 @@ struct VerifiedBackup {
 }
 
 impl VerifiedBackup {
+    fn of(name: BackupName, written: Timestamp, examined: &ExaminedBackup) -> VerifiedBackup {
+        VerifiedBackup {
+            stored: StoredBackup { name, bytes: examined.bytes, written, is_damaged: false },
+            index: examined.meta.index,
+            is_empty: examined.state.is_empty(),
+            may_be_copy: examined.state.may_be_copy(),
+        }
+    }
+
     /// Whether a restore would get a wrong idea from this backup until the next scheduled one: that
     /// the group is empty, or only a test copy.
     fn is_misleading(self, current: &State) -> bool {
@@ -200,6 +214,7 @@ impl Handler<BackUpIfDue> for BackupActor {
             return Box::pin(actix::fut::ready(()));
         }
 
+        let started = Instant::now();
         let mut store_status = self.store_status.clone();
         let attempt = async move {
             let attempt = timeout(
@@ -208,7 +223,7 @@ impl Handler<BackUpIfDue> for BackupActor {
             );
             (backups.server.stopping.run_until_cancelled(attempt).await, store_status)
         };
-        Box::pin(attempt.into_actor(self).map(|(result, store_status), this, _| {
+        Box::pin(attempt.into_actor(self).map(move |(result, store_status), this, _| {
             this.store_status = store_status;
             match result {
                 // The shutdown has cancelled the attempt.
@@ -217,9 +232,9 @@ impl Handler<BackUpIfDue> for BackupActor {
                     this.retry = None;
                     this.backups.server.replica.report(Check::Backups, None);
                 }
-                Some(Ok(Err(error))) => this.fail(&error),
+                Some(Ok(Err(error))) => this.fail(&error, started),
                 Some(Err(_timeout)) => {
-                    this.fail(&BackupError::Store(NO_RESPONSE.into()));
+                    this.fail(&BackupError::Store(NO_RESPONSE.into()), started);
                 }
             }
         }))
@@ -261,16 +276,23 @@ impl BackupActor {
         is_due
     }
 
-    fn fail(&mut self, error: &BackupError) {
+    fn fail(&mut self, error: &BackupError, started: Instant) {
         let Backups { server, options } = self.backups;
         metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
         tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
         let cause = public_cause(error);
         server.monitor.notify(BackupFailed(cause));
-        server.replica.report(Check::Backups, [unwritable(cause)]);
+        let is_full = NO_SPACE.contains(&cause);
+        let problem = unwritable(cause);
+        server
+            .replica
+            .report(Check::Backups, [if is_full { problem.of_any_leader() } else { problem }]);
 
         let mut delays = self.retry.map_or(RETRY_DELAYS, |retry| retry.delays);
-        let delay = delays.next_delay().min(6 * server.delays().retry());
+        let mut delay = delays.next_delay().min(6 * server.delays().retry());
+        if is_full {
+            delay = delay.max(started.elapsed() * FULL_PAUSE_FACTOR).min(FULL_PAUSE_MAX);
+        }
         self.retry = Some(Retry { at: Instant::now() + delay, delays });
     }
 }
@@ -303,22 +325,34 @@ impl Backups {
         wanted_since: i64,
         due_change: Option<u64>,
     ) -> Result<(), BackupError> {
-        let (store, mut backups) = self.open().await?;
+        let (store, listed) = self.open().await?;
         // This must come first, because a rollback suspends the retention.
-        let uncompared = self.load_uncompared(&store, &mut store_status.compared).await?;
-        if self.compare_with_log(uncompared, &mut store_status.compared).await.is_err() {
+        let Ok(mut read) = self.compare_with_log(&store, &listed, &mut store_status.compared).await
+        else {
             // The backup stays due, for this replica or for the next leader.
             return Ok(());
-        }
+        };
 
+        let (damaged, mut backups): (Vec<_>, Vec<_>) =
+            self.scheduled(listed).partition(|it| it.is_damaged);
         let newest = backups.last().copied();
         let mut replacement = None;
 
         // The previous leader may have stopped between writing and verifying the newest backup.
-        if let Some(StoredBackup { name, written, .. }) = newest
+        if let Some(stored @ StoredBackup { name, written, .. }) = newest
             && store_status.verified.is_none_or(|verified| verified.stored.name != name)
         {
-            match self.verify(&store, name, written).await {
+            // A good backup that is newer makes this one's content irrelevant.
+            let newer = read.values().rev().find_map(|it| it.as_ref().ok()).copied();
+            let verified = match (read.remove(&name), newer) {
+                (Some(own), _) => own,
+                (None, Some(newer)) => Ok(VerifiedBackup { stored, ..newer }),
+                (None, None) => self.verify(&store, name, written).await,
+            };
+            if let Some(newer) = newer {
+                store_status.saved_index = store_status.saved_index.max(newer.index);
+            }
+            match verified.inspect(|it| self.publish(it.stored)) {
                 Ok(verified) => store_status.note_verified(verified),
                 Err(error) => {
                     replacement = self.replacement_time(&backups, &error);
@@ -346,7 +380,6 @@ impl Backups {
                 let stored = self.back_up_changes(&store).await?;
                 store_status.compared.insert(stored.name);
                 store_status.saved_index = stored.name.kind.index().unwrap_or_default();
-                store_status.verified_change = Some(stored);
             }
             Ok(())
         };
@@ -357,7 +390,7 @@ impl Backups {
         let is_newest_good =
             store_status.verified.map(|it| it.stored.name) == backups.last().map(|it| it.name);
         if written.is_ok() || is_newest_good {
-            self.delete_expired(&store, &backups, store_status).await;
+            self.delete_expired(&store, &backups, &damaged, store_status).await;
         }
         written
     }
@@ -368,7 +401,8 @@ impl Backups {
         let destination = &self.options.destination;
         let mut opening = Box::pin(async {
             let store = share::open(self.server, destination).await?;
-            let backups = self.own_backups(&store).await?;
+            let mut backups = store.list().await?;
+            backups.retain(|backup| backup.name.belongs_to(self.group()));
             Ok((store, backups))
         });
         if let Ok(opened) = timeout(LISTING_TIME_MAX, &mut opening).await {
@@ -382,11 +416,11 @@ impl Backups {
     }
 
     /// The time for the name of a backup that replaces the last one of `backups`, if that is unusable and
-    /// was not renamed. A replacement is not replaced, so that a faulty destination does not fill up.
+    /// was not marked. A replacement is not replaced, so that a faulty destination does not fill up.
     fn replacement_time(&self, backups: &[StoredBackup], error: &BackupError) -> Option<i64> {
-        // `verify` renames only damaged backups, and a missing key is no damage.
+        // `verify` marks only damaged backups, and a missing key is no damage.
         let is_undecryptable = matches!(error, BackupError::Cipher(_)) && !error.is_damage();
-        let stays = is_undecryptable || matches!(error, BackupError::NotRenamed { .. });
+        let stays = is_undecryptable || matches!(error, BackupError::NotMarked { .. });
         let mut times = backups.iter().rev().map(|backup| backup.name.seconds);
         let last = times.next()?;
         let is_original = self.options.schedule.is_due(times.next(), last);
@@ -395,14 +429,10 @@ impl Backups {
 
     /// The scheduled backups of this group, oldest first. Those far in the future were written with a
     /// wrong clock, and must neither suspend the schedule nor displace newer ones.
-    async fn own_backups(&self, store: &BackupStore) -> Result<Vec<StoredBackup>, BackupError> {
-        let mut backups = store.list().await?;
-        let group = self.group();
+    fn scheduled(&self, own: Vec<StoredBackup>) -> impl Iterator<Item = StoredBackup> {
         let latest = self.now() + CLOCK_SKEW_SECONDS_MAX;
-        backups.retain(|StoredBackup { name, .. }| {
-            name.belongs_to(group) && name.kind == BackupKind::Scheduled && name.seconds <= latest
-        });
-        Ok(backups)
+        own.into_iter()
+            .filter(move |it| it.name.kind == BackupKind::Scheduled && it.name.seconds <= latest)
     }
 
     /// Writes a backup, unless another replica was faster, and verifies it.
@@ -412,10 +442,10 @@ impl Backups {
         name: BackupName,
     ) -> Result<VerifiedBackup, BackupError> {
         let started = Instant::now();
-        let (_, content) = self.snapshot().await?;
-        let is_new = store.write(name, content.into()).await?;
+        let is_new = self.upload(store, name, self.snapshot().await?.1).await?;
         let written = self.server.replica.time();
         let verified = self.verify(store, name, written).await?;
+        self.publish(verified.stored);
 
         if is_new {
             metrics::counter!("muster_backups_total").increment(1);
@@ -429,47 +459,66 @@ impl Backups {
         Ok(verified)
     }
 
-    /// The index and content of a snapshot with all acknowledged writes, also if this replica is no longer the leader.
-    async fn snapshot(&self) -> Result<(u64, Vec<u8>), BackupError> {
+    /// A snapshot with all acknowledged writes, also if this replica is no longer the leader. The open file
+    /// stays readable when later snapshots replace it.
+    async fn snapshot(&self) -> Result<(SnapshotMeta, File), BackupError> {
         let confirmed = self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await;
         confirmed.map_err(|error| BackupError::Snapshot(error.to_string()))?;
         let saved = self.server.replica.group().save_snapshot().await;
-        let (meta, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
-        Ok((meta.index, tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))?))
+        let (meta, path) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        Ok((meta, File::open(path).await.map_err(BackupError::io("read the snapshot"))?))
     }
 
-    /// Verifies the newest backup and updates the metrics. A damaged one is renamed, so that the next
-    /// attempt writes it again.
+    /// Returns false if the backup exists already.
+    async fn upload(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+        snapshot: File,
+    ) -> Result<bool, BackupError> {
+        let size = snapshot.metadata().await.map_err(BackupError::io("read the snapshot"))?.len();
+        let Some(bytes) = store.write(name, snapshot.into_std().await, size).await? else {
+            return Ok(false);
+        };
+        self.server.backup.notify(KnownSize { name, bytes });
+        Ok(true)
+    }
+
+    /// Reads a backup back. A damaged one is marked, so that the next attempt writes another.
+    async fn examine(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+    ) -> Result<ExaminedBackup, BackupError> {
+        let examined = store.examine(name).await;
+        match &examined {
+            Ok(backup) => self.server.backup.notify(KnownSize { name, bytes: backup.bytes }),
+            Err(error) if error.is_damage() => {
+                store.mark_damaged(name).await.map_err(|refusal| BackupError::NotMarked {
+                    damage: error.to_string(),
+                    refusal: refusal.to_string(),
+                })?;
+            }
+            Err(_) => (),
+        }
+        examined
+    }
+
     async fn verify(
         &self,
         store: &BackupStore,
         name: BackupName,
         written: Timestamp,
     ) -> Result<VerifiedBackup, BackupError> {
-        let loaded = store.load_with_size(name).await;
-        let facts =
-            loaded.map(|(it, bytes)| (it.meta.index, it.is_empty(), it.state.may_be_copy(), bytes));
-        let (index, is_empty, may_be_copy, bytes) = match facts {
-            Ok(facts) => facts,
-            Err(error) if error.is_damage() => {
-                store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
-                    damage: error.to_string(),
-                    refusal: refusal.to_string(),
-                })?;
-                return Err(error);
-            }
-            Err(error) => return Err(error),
-        };
+        Ok(VerifiedBackup::of(name, written, &self.examine(store, name).await?))
+    }
+
+    /// Sets the metrics of the newest scheduled backup.
+    fn publish(&self, newest: StoredBackup) {
         metrics::gauge!("muster_backup_last_success_timestamp_seconds")
-            .set(Duration::from_micros(written.0));
-        metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
-        set_due_gauge(self.options.schedule.after(name.seconds));
-        Ok(VerifiedBackup {
-            stored: StoredBackup { name, bytes, written },
-            index,
-            is_empty,
-            may_be_copy,
-        })
+            .set(Duration::from_micros(newest.written.0));
+        metrics::gauge!("muster_backup_size_bytes").set(to_f64(newest.bytes));
+        set_due_gauge(self.options.schedule.after(newest.name.seconds));
     }
 
     /// Failures do not delay backups: the deletion is repeated after the next one.
@@ -477,6 +526,7 @@ impl Backups {
         &self,
         store: &BackupStore,
         backups: &[StoredBackup],
+        damaged: &[StoredBackup],
         store_status: &mut StoreStatus,
     ) {
         // Backups of the restored state would displace those with the lost changes.
@@ -495,8 +545,13 @@ impl Backups {
         let names: Vec<BackupName> = backups.iter().map(|backup| backup.name).collect();
         let BackupOptions { retention, schedule, .. } = self.options;
         let mut refused = 0;
-        for name in retention.expired(&names, self.now(), schedule.zone()) {
-            let Err(error) = store.delete(name).await else {
+        let expired = retention.expired(&names, self.now(), schedule.zone());
+        // A damaged backup takes the place of no good one, and goes with the next newer one.
+        let damaged =
+            damaged.iter().filter(|it| expired.last().is_some_and(|last| it.name < *last));
+        for backup in backups.iter().filter(|it| expired.contains(&it.name)).chain(damaged) {
+            let name = backup.name;
+            let Err(error) = store.delete(*backup).await else {
                 tracing::info!(%name, "expired backup deleted");
                 continue;
             };
@@ -544,8 +599,8 @@ fn public_cause(error: &BackupError) -> &'static str {
     const CAUSES: [&str; 14] = [
         "No such file or directory",
         share::NOT_MOUNTED,
-        "No space left on device",
-        "Disk quota exceeded",
+        NO_SPACE[0],
+        NO_SPACE[1],
         "Read-only file system",
         "Permission denied",
         "Stale file handle",

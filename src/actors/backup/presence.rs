@@ -6,7 +6,7 @@
 //! A *finding* is the problem with one listing of the destination. `grace` is
 //! `--heartbeat-grace`, a minute by default, which also sets the pace of these checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
@@ -19,17 +19,39 @@ use muster_state::State;
 use muster_state::events::Details;
 use tokio::time::Instant;
 
-use super::integrity::{ExaminedBackup, examine_newest};
+use super::integrity::{NewestBackup, examine_newest};
 use super::{BackUpSoon, BackupActor, Backups};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
 /// A backup may take this many periods of `--heartbeat-grace` before it is overdue.
 const WRITING_PERIODS: u32 = 10;
+/// Only the newest backup is checked, but a wrong clock can date a few ahead.
+const KNOWN_SIZES_MAX: usize = 8;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct CheckPresence;
+
+/// A backup that this replica reads anyway, so that the check need not read it again.
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct KnownSize {
+    pub(super) name: BackupName,
+    pub(super) bytes: u64,
+}
+
+impl Handler<KnownSize> for BackupActor {
+    type Result = ();
+
+    fn handle(&mut self, KnownSize { name, bytes }: KnownSize, _: &mut Self::Context) {
+        let sizes = &mut self.presence.known_sizes;
+        sizes.insert(name, bytes);
+        if sizes.len() > KNOWN_SIZES_MAX {
+            sizes.pop_first();
+        }
+    }
+}
 
 pub(super) struct Presence {
     /// Since when this replica runs, and the group has something to back up.
@@ -47,7 +69,8 @@ pub(super) struct Presence {
     /// The copies that this process has answered with a backup.
     answered_copies: BTreeSet<u64>,
     /// The newest backup of the last listing; `None` on a follower.
-    examined: Option<ExaminedBackup>,
+    examined: Option<NewestBackup>,
+    known_sizes: BTreeMap<BackupName, u64>,
 }
 
 impl Presence {
@@ -62,6 +85,7 @@ impl Presence {
             had_finding: false,
             answered_copies: BTreeSet::new(),
             examined: None,
+            known_sizes: BTreeMap::new(),
         }
     }
 
@@ -133,7 +157,7 @@ impl Presence {
             ));
         }
 
-        if let Some(name) = self.examined.and_then(ExaminedBackup::name_if_damaged) {
+        if let Some(name) = self.examined.and_then(NewestBackup::name_if_damaged) {
             let text = format!(
                 "the newest backup {name} is damaged: check the storage, and write another one \
                  with muster backup create"
@@ -181,13 +205,14 @@ impl Handler<CheckPresence> for BackupActor {
         }
 
         let previous = self.presence.examined;
-        let verified = self.store_status.verified.map(|it| it.stored).into_iter();
-        let verified = verified.chain(self.store_status.verified_change).max_by_key(|it| it.name);
+        let known = self.presence.known_sizes.clone();
+        // A new leader is about to read the newest backups.
+        let is_examiner = server.replica.is_leader() && self.store_status.verified.is_some();
         let listing = async move {
             let listed = list(backups).await;
             let examined = match &listed {
-                Ok(stored) if server.replica.is_leader() => {
-                    examine_newest(backups, stored, previous, verified).await
+                Ok(stored) if is_examiner => {
+                    examine_newest(backups, stored, previous, &known).await
                 }
                 Ok(_) | Err(_) => None,
             };

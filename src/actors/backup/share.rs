@@ -43,7 +43,7 @@ impl Handler<CheckShare> for BackupActor {
         let checking = check_is_mounted(server, &options.destination).into_actor(self);
         Box::pin(checking.map(|checked, this, _| {
             if let Err(error) = checked {
-                this.fail(&error);
+                this.fail(&error, tokio::time::Instant::now());
             }
         }))
     }

@@ -123,20 +123,24 @@ impl<'a> DirectoryScan<'a> {
     ) -> Result<Vec<&'a Account>, ConnectorError> {
         let known: Vec<_> = accounts.iter().copied().map(KnownAccount::of).collect();
         let answers = self.look_up(&known, LookupScope::KnownGroups).await?;
-        let statuses = answers.into_iter().flat_map(|it| it.accounts).map(|(status, _)| status);
+        let directory_status = self.state.directory_view().directory_status(self.id);
 
-        let is_confirmed = |account: &Account, status: &AccountStatus| {
-            let AccountStatus::Present { groups: Some(groups), .. } = status else { return false };
-            let stored = self.stored_finding(account);
-            account.groups.iter().all(|group| groups.contains(group))
-                && !ends_access(&stored)
-                && account.gained_at_server.is_empty()
-        };
-        let all = accounts.into_iter().zip(statuses);
-        Ok(all
-            .filter(|(account, status)| !is_confirmed(account, status))
-            .map(|(account, _)| account)
-            .collect())
+        let mut accounts = accounts.into_iter();
+        let mut doubtful = Vec::new();
+        for AccountStatuses { server, accounts: statuses } in answers {
+            let lag_guard = LagGuard::new(directory_status.clone(), &server, self.now);
+            for ((status, _), account) in statuses.into_iter().zip(accounts.by_ref()) {
+                let has_groups = matches!(status, AccountStatus::Present { groups: Some(groups), .. }
+                    if account.groups.iter().all(|group| groups.contains(group)));
+                if !has_groups
+                    || ends_access(&self.stored_finding(account))
+                    || lag_guard.awaits_replication(account)
+                {
+                    doubtful.push(account);
+                }
+            }
+        }
+        Ok(doubtful)
     }
 
     pub(super) async fn ask(
@@ -230,7 +234,7 @@ impl<'a> DirectoryScan<'a> {
             )
         };
         if is_changed
-            && !(has_moved && would_inherit())
+            && (!has_moved || !would_inherit())
             && !lag_guard.awaits_replication(account)
             && !lag_guard.may_lack(account.gained())
         {

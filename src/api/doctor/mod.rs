@@ -308,7 +308,7 @@ pub(crate) async fn examine(
         members_by_bundle: server.replica.members_by_bundle(),
     };
     let run_all = move |_: &_| CHECKS.iter().map(|check| check.run(&facts)).collect();
-    let checks: Vec<DoctorCheck> = admission.search(call, run_all).await?;
+    let checks: Vec<DoctorCheck> = Box::pin(admission.search(call, run_all)).await?;
     Ok(DoctorResponse { checks })
 }
 

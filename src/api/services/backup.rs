@@ -111,6 +111,7 @@ fn file_message(backup: &StoredBackup) -> BackupFile {
         name: backup.name.to_string(),
         time: Some(time(backup.name.seconds)),
         bytes: backup.bytes,
+        damaged: backup.is_damaged,
         written: Some(time(whole_seconds(backup.written))),
         manual: matches!(backup.name.kind, BackupKind::Manual(_)),
         after_change: matches!(backup.name.kind, BackupKind::Change(_)),

@@ -2,7 +2,7 @@
 //! one name has a control character or an empty segment, such as `Icon\r` or `a//`.
 
 use super::element;
-use crate::BackupName;
+use crate::store::is_own_file;
 
 /// Objects and folders, in S3 and Google Cloud Storage, and in Azure.
 const ENTRIES: [&str; 4] = ["Contents", "CommonPrefixes", "Blob", "BlobPrefix"];
@@ -26,7 +26,7 @@ pub(super) fn only_backups(listing: &str) -> Option<String> {
         {
             kept.push_str(before);
             let path = element(entry, "Key").or_else(|| element(entry, "Name"));
-            if path.and_then(|path| BackupName::parse(path.rsplit('/').next()?)).is_some() {
+            if path.and_then(|path| path.rsplit('/').next().map(is_own_file)) == Some(true) {
                 kept.extend([&start, entry, &end]);
             }
             rest = after;

@@ -158,7 +158,7 @@ impl Transport {
         }
     }
 
-    /// Every request may be repeated, because uploads are conditional.
+    /// Every request may be repeated, because an upload is conditional, or a numbered part.
     fn failure(&self, error: reqwest::Error) -> HttpError {
         let prefix = self.cloud.variable_prefix();
         let ca = self.cloud.ca_variable();

@@ -223,6 +223,20 @@ impl Query {
         let principal = match self.principal {
             Some(principal) if !wants_rows => principal,
             Some(_) | None => {
+                if self.refresh && (request.since.is_some() || request.until.is_some()) {
+                    // The history does not show which reports are pending.
+                    let present = ListAccessRequest {
+                        since: None,
+                        until: None,
+                        page_size: 1,
+                        ..request.clone()
+                    };
+                    let refreshed =
+                        review::refresh(&server, &present, self.wait, invocation).await?;
+                    let page = review::fetch_page(&server, &request).await?;
+                    review::print(&server, request, page, self.output, self.headers).await?;
+                    return review::require_complete(&refreshed);
+                }
                 let page = if self.refresh {
                     review::refresh(&server, &request, self.wait, invocation).await?
                 } else {

@@ -160,7 +160,7 @@ pub(super) async fn print(
     Ok(())
 }
 
-fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
+pub(super) fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
     let Some(text) = incomplete_text(first) else { return Ok(()) };
     let mut failure = Failure::new(text).exit(Exit::Degraded);
     for gap in first.gaps.iter().take(GAPS_SHOWN_MAX) {

@@ -257,7 +257,7 @@ fn format_records(records: &[AuditRecord], total: u64) -> String {
             if it.count > 1 { format!("{outcome} x{}", it.count) } else { outcome.to_owned() }
         })
         .column("RESOURCE", |it| &it.resource)
-        .optional("CHANGE", |it| change_text(it));
+        .optional("CHANGE", change_text);
     format!("{}{} of {total} records\n", table.text(), records.len())
 }
 

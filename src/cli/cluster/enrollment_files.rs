@@ -13,7 +13,7 @@ use muster_proto::v1::{
 use muster_views::enrollment::{ClusterSetup, ClusterUrl, Kubernetes, Platform, folder_of};
 use serde::Serialize;
 
-use super::enroll::Attributes;
+use super::enroll::{Attributes, redirect_uri};
 use super::fleet_failure;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Remote, read_token};
@@ -30,6 +30,10 @@ pub(crate) struct WriteFiles {
     url: ClusterUrl,
     #[command(flatten)]
     attributes: Attributes,
+    /// Redirect URI of the cluster's login. Default: `/authorization-code/callback` at the proxy, or on port
+    /// 30657 of pachd.
+    #[arg(long, value_name = "URI", value_parser = redirect_uri)]
+    redirect: Option<String>,
     /// Replace a login that uses another identity provider, such as the one of Pachyderm's chart.
     #[arg(long)]
     replace_login: bool,
@@ -101,6 +105,7 @@ impl WriteFiles {
             server: &address,
             ca_cert,
             root_token: &root_token,
+            redirect: self.redirect.as_deref().unwrap_or_default(),
             replace_login: self.replace_login,
             platform: match &pachd {
                 Some(pachd) => Platform::Host { pachd },

@@ -32,7 +32,7 @@ impl RecentProblems {
     ) -> Impairment {
         self.0.retain(|_, seen| now - seen.last < delays.recovery());
         // Of two degrees of one problem, the more important one comes last here, and so counts.
-        for problem in problems.iter().rev() {
+        for problem in problems.iter().rev().filter(|it| !it.is_of_any_leader) {
             let subject = problem.subject(None);
             let first = self.0.get(&subject).map_or(now, |seen| seen.first);
             let weight = problem.kind.rule().impairment;
@@ -53,6 +53,21 @@ mod tests {
 
     use super::*;
     use crate::health::ProblemKind;
+
+    #[test]
+    fn a_problem_that_any_leader_would_have_weighs_nothing() {
+        let full = HealthProblem::new(ProblemKind::BackupsUnwritable, "");
+        let weight = |problem| {
+            RecentProblems::default().weigh(
+                &[problem],
+                RaftRole::Follower,
+                Delays::new(Duration::from_mins(1)),
+                Instant::now(),
+            )
+        };
+        assert!(weight(full.clone()) > Impairment::NONE);
+        assert_eq!(weight(full.of_any_leader()), Impairment::NONE);
+    }
 
     /// The first second at which the leader yields, if both have the problem during these seconds.
     fn yields_at(leader: std::ops::Range<u64>, follower: std::ops::Range<u64>) -> Option<u64> {

@@ -154,7 +154,7 @@ impl MemberHealth {
         self.api_port = health_update.api_port.try_into().unwrap_or_default();
         for ReportedProblem { label, object, text } in health_update.problems {
             if let Some(kind) = ProblemKind::with_label(&label) {
-                self.problems.push(HealthProblem { kind, object, text });
+                self.problems.push(HealthProblem { object, ..HealthProblem::new(kind, text) });
             }
         }
     }

@@ -20,6 +20,8 @@ pub struct HealthProblem {
     pub(super) object: String,
     /// What is wrong, and the remedy. It has no secrets, because probes show it to anybody.
     pub(super) text: String,
+    /// Any other leader would have it, too. Only the replica that has it knows that.
+    pub(super) is_of_any_leader: bool,
 }
 
 /// The problem that an incident has recorded.
@@ -72,7 +74,12 @@ impl RecordedProblem<'_> {
 
 impl HealthProblem {
     pub fn new(kind: ProblemKind, text: impl Into<String>) -> HealthProblem {
-        HealthProblem { kind, object: String::new(), text: text.into() }
+        HealthProblem { kind, object: String::new(), text: text.into(), is_of_any_leader: false }
+    }
+
+    #[must_use]
+    pub fn of_any_leader(self) -> HealthProblem {
+        HealthProblem { is_of_any_leader: true, ..self }
     }
 
     /// `describe` gets the name of the object in a form that is safe to show.
@@ -82,7 +89,7 @@ impl HealthProblem {
         describe: impl Fn(&str) -> String,
     ) -> HealthProblem {
         let object: String = escape_line(object).chars().take(OBJECT_CHARS_MAX).collect();
-        HealthProblem { kind, text: describe(&object), object }
+        HealthProblem { kind, text: describe(&object), object, is_of_any_leader: false }
     }
 
     /// Whether both are one problem, although their texts may have other figures.

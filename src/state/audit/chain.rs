@@ -104,7 +104,9 @@ pub fn hash(previous: &Digest, record: &AuditRecord) -> Digest {
                 std::slice::from_ref(&change.place),
             ] {
                 hash.update(saturating_cast::<u64>(list.len()).to_be_bytes());
-                list.iter().for_each(|text| add_text(&mut hash, text));
+                for text in list {
+                    add_text(&mut hash, text);
+                }
             }
         }
     }

@@ -15,6 +15,7 @@ pub mod blocks;
 pub mod chain;
 pub(crate) mod class;
 pub(super) mod command_records;
+mod lasting_changes;
 mod records;
 mod reserve;
 mod shares;
@@ -169,35 +170,6 @@ impl AuditLog {
     pub(crate) fn changes_since(&self, time: LogTime) -> impl Iterator<Item = Arc<AuditRecord>> {
         let recent = self.newest_before(u64::MAX).take_while(move |record| record.time() >= time);
         recent.filter(|record| RecordClass::of(record) == RecordClass::Change)
-    }
-
-    /// The log index of the last administrative change after `index` whose loss in a restore would matter.
-    pub fn last_change_after(&self, index: u64) -> Option<u64> {
-        // Each step of a configuration has its own record.
-        const WITHOUT_DATA: [&str; 16] = [
-            "/muster.v1.Backup/",
-            "/muster.v1.Console/",
-            "/muster.v1.Fleet/DeclareOutage",
-            "/muster.v1.Fleet/EndMaintenance",
-            "/muster.v1.Fleet/EndSilence",
-            "/muster.v1.Fleet/SetSilence",
-            "/muster.v1.Fleet/StartMaintenance",
-            "/muster.v1.Incident/",
-            "/muster.v1.Management/ApplyConfiguration",
-            "/muster.v1.Management/PlanConfiguration",
-            "/muster.v1.Management/RefreshAccess",
-            "/muster.v1.Notification/Check",
-            "/muster.v1.Notification/Retry",
-            "/muster.v1.Notification/Test",
-            "/muster.v1.Provider/CheckConnector",
-            "/muster.v1.Replica/",
-        ];
-        let mut later = self.newest_before(u64::MAX).take_while(|record| record.index > index);
-        let change = later.find(|record| {
-            RecordClass::of(record) == RecordClass::Change
-                && !WITHOUT_DATA.iter().any(|service| record.rpc.starts_with(service))
-        });
-        change.map(|record| record.index)
     }
 
     /// Whether the window has ended and its counts are to be recorded by the next entry.

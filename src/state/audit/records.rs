@@ -88,6 +88,13 @@ impl AuditLog {
         self.load_records(at, AuditRecords { records, are_displaced: false })
     }
 
+    /// Moves the anchor to the newest record, and returns the number of records that this drops.
+    pub(crate) fn forget_chain(&mut self) -> usize {
+        self.anchor = self.last();
+        self.counts.clear();
+        std::mem::take(&mut self.records).len()
+    }
+
     /// The reserve has gaps, so only the order of its records is checked, and not their hashes.
     fn load_reserve(
         &mut self,

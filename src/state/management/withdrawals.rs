@@ -53,6 +53,11 @@ impl ReplicatedCommand for WithdrawRoles {
         ids.retain(|id| management.clusters.get(id).is_some());
         for id in ids {
             management.clusters.modify(&id, |row| {
+                // The agent would give everything to the first successor, who may be a mistake.
+                if !withdrawal.successor.is_empty() {
+                    row.withdrawals
+                        .retain(|it| !UserName::are_same(&it.principal, &withdrawal.principal));
+                }
                 if row.withdrawals.len() >= limits::WITHDRAWALS_MAX {
                     row.withdrawals.remove(0);
                 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use muster_log::UserLock;
 use muster_log::{Account, Person};
+use muster_system::saturating_cast;
 
 use super::claims::other_names;
 use crate::LogTime;
@@ -46,7 +48,8 @@ impl<'a> People<'a> {
                 && is_other_person(it, email, names, now)
         });
         let user = UserName::of_address(email).into_principal();
-        (has_other_owner || self.management.is_being_withdrawn(&user)) && self.has_roles(email)
+        (has_other_owner && self.may_have_roles(email))
+            || (self.management.is_being_withdrawn(&user) && self.has_roles(email))
     }
 
     /// Whether a refusal of this account would make a directory's lock give up an address that has roles.
@@ -64,7 +67,22 @@ impl<'a> People<'a> {
         let denied = addresses.filter(|it| {
             it.heir_denied_us > 0 && now - LogTime::from_micros(it.heir_denied_us) < DENIAL_SHOWN
         });
-        denied.map(|it| it.email.as_str()).filter(|email| self.has_roles(email)).collect()
+        denied.map(|it| it.email.as_str()).filter(|email| self.may_have_roles(email)).collect()
+    }
+
+    /// The last owner can have created a project after an agent has read its cluster.
+    fn may_have_roles(self, email: &str) -> bool {
+        let user = UserName::of_address(email).into_principal();
+        let holders = self.accounts().holders_of(email);
+        let logins = holders.iter().filter_map(|holder| holder.account.claimed());
+        let locks = self.management.locks().of_address(&user).map(UserLock::locked);
+        let Some(last_active) = logins.chain(locks).max() else { return self.has_roles(email) };
+
+        let reports = self.management.clusters().iter().filter_map(|row| row.report.as_ref());
+        let mut readings =
+            reports.filter_map(|report| report.observation.as_ref()?.access.as_ref());
+        readings.any(|it| it.read_at < saturating_cast::<i64>(last_active.as_seconds()))
+            || self.has_roles(email)
     }
 
     /// Whether Muster, a policy or a managed cluster gives a role to this address, in any spelling.

@@ -126,6 +126,12 @@ impl Years {
         let records = state.audit().newest_before(u64::MAX);
         assert_eq!(records.filter(|it| it.resource.contains("user:granted")).count(), self.grants);
         assert_eq!(State::from_records(state.records()).unwrap().digest(), state.digest());
+        let outline = State::outline_of_records(&mut state.records()).unwrap();
+        assert_eq!(
+            (outline.audit().last(), invariants::first_broken(&outline)),
+            (state.audit().last(), None)
+        );
+        assert!(outline.audit().len() < 2000);
         state
     }
 }

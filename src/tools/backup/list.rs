@@ -46,7 +46,7 @@ impl List {
         let names = backups.iter().map(|backup| backup.name.to_string()).collect();
         let text = Table::of(&backups)
             .column("NAME", |it| it.name)
-            .column("KIND", |it| kind(it.name))
+            .column("KIND", |it| if it.is_damaged { "DAMAGED" } else { kind(it.name) })
             .column("WRITTEN", written)
             .column("BYTES", |it| it.bytes)
             .column("GROUP", |it| group_of(it.name))
@@ -98,6 +98,7 @@ fn stored(file: &BackupFile) -> Option<StoredBackup> {
     Some(StoredBackup {
         name: BackupName::parse(&file.name)?,
         bytes: file.bytes,
+        is_damaged: file.damaged,
         written: clock::from_message(file.written.as_ref().or(file.time.as_ref())?)?,
     })
 }
@@ -122,6 +123,7 @@ struct BackupJson {
     time: String,
     written: String,
     bytes: u64,
+    damaged: bool,
 }
 
 fn object(backup: &StoredBackup) -> BackupJson {
@@ -133,5 +135,6 @@ fn object(backup: &StoredBackup) -> BackupJson {
         time: whole_seconds(Some(&Timestamp { seconds: name.seconds, nanos: 0 })),
         written: written(backup),
         bytes: backup.bytes,
+        damaged: backup.is_damaged,
     }
 }

@@ -4,7 +4,7 @@
 mod list;
 mod trial;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use clap::{Args, Subcommand};
 use muster_backup::disaster_recovery::{CheckedSnapshot, RestorableSnapshot};
 use muster_backup::{
@@ -22,6 +22,7 @@ use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
 use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest};
 use muster_state::State;
+use muster_system::saturating_cast;
 use serde::Serialize;
 
 use self::list::List;
@@ -154,7 +155,8 @@ impl Run {
         let name = BackupName::manual(meta.group, meta.time, meta.index);
         let upload = store.clone().with_progress(progress.transfer("writing the backup"));
         // An existing backup with this name has the same index, and so the same content.
-        upload.write(name, content).await.map_err(cannot_write)?;
+        let bytes = saturating_cast(content.len());
+        upload.write(name, content.reader(), bytes).await.map_err(cannot_write)?;
         drop(progress);
 
         let verified = read_checked(&store, name, "verifying the backup").await;
@@ -283,6 +285,12 @@ async fn latest_backups(store: &BackupStore, backups: &[StoredBackup]) -> Vec<Ba
     let read_index = |name| async move {
         Some(read_checked(store, name, "comparing the backups").await.ok()?.meta().index)
     };
+    if let Some(damaged) = backups.last().filter(|it| it.is_damaged) {
+        output::write_stderr_line(&format!(
+            "warning: skipping {}, which is marked as damaged",
+            damaged.name
+        ));
+    }
     let backups = without_copies(store, backups).await;
     let mut latest = lineage::latest(&backups);
     for name in &mut latest {

@@ -56,12 +56,13 @@ mod tests {
     use crate::program::definitions;
 
     /// The flags that a list lacks, or another command that has one of the four.
-    const EXCEPTIONS: [(&str, &str); 9] = [
+    const EXCEPTIONS: [(&str, &str); 10] = [
         // Records have no labels. `--cluster` searches in the name of the resource.
         ("audit list", "region tier label"),
         // `cluster describe` names the receivers of a cluster.
         ("receiver list", "cluster region tier label"),
         // These take IDs as positional arguments.
+        ("cluster enroll", "cluster"),
         ("cluster label", "cluster"),
         ("cluster report", "cluster"),
         ("cluster rotate-secrets", "cluster"),

@@ -25,6 +25,8 @@ pub struct ClusterSetup<'a> {
     pub ca_cert: &'a str,
     /// On Kubernetes, the agent's chart finds or generates an empty one.
     pub root_token: &'a str,
+    /// Empty for the one that follows from the URL.
+    pub redirect: &'a str,
     pub replace_login: bool,
     pub platform: Platform<'a>,
 }
@@ -151,6 +153,7 @@ impl ClusterSetup<'_> {
         if !self.ca_cert.is_empty() {
             command = format!("{command} --ca-cert {}", file(CA));
         }
+        command.push_str(&flag("--redirect", self.redirect));
         if self.replace_login {
             command.push_str(" --replace-login");
         }
@@ -166,6 +169,7 @@ impl ClusterSetup<'_> {
             "enrollment:".to_owned(),
             format!("  id: {}", json!(self.id)),
             format!("  url: {}", json!(self.url.to_string())),
+            format!("  redirect: {}", json!(self.redirect)),
             "  console: true".to_owned(),
             format!("  replaceLogin: {}", self.replace_login),
             "credentials:".to_owned(),
@@ -260,6 +264,7 @@ mod tests {
             server: "grpcs://m.example:443",
             ca_cert,
             root_token: "",
+            redirect: "",
             replace_login: false,
             platform,
         };

@@ -318,9 +318,9 @@ fn protected_backups_are_deleted_later_and_are_no_failure() {
 }
 
 #[test]
-fn a_damaged_backup_that_cannot_be_renamed_is_replaced() {
+fn a_damaged_backup_that_cannot_be_marked_is_replaced() {
     let mock = MockBucket::start();
-    mock.set_rule(|it| (it.method == "DELETE").then(|| error(403, "RetentionPolicyNotMet")));
+    mock.set_rule(|it| it.target.ends_with("damaged").then(|| error(403, "AccessDenied")));
     let env = google(&mock, &[("GOOGLE_BEARER_TOKEN", "t")]);
     let cli = Cli::with_environment(env.clone());
     let mut replicas = Replicas::start_with(1, Setup { env, ..setup("0 0 29 2 *", "gs://b", &[]) });
@@ -332,7 +332,7 @@ fn a_damaged_backup_that_cannot_be_renamed_is_replaced() {
     });
     let seconds = |at: usize| BackupName::parse(&written[at]).unwrap().seconds;
     assert!(seconds(1) > seconds(0));
-    replicas.wait_log_line(0, &["is damaged", "cannot be renamed"]);
+    replicas.wait_log_line(0, &["is damaged", "cannot be marked"]);
     assert_eq!(replicas.metric(0, FAILURES), Some(0));
     cli.ok(&["backup", "verify", "--from=gs://b"]);
 

@@ -72,7 +72,7 @@ async fn backups_stay_readable_when_keys_are_introduced_and_rotated() {
 }
 
 #[test]
-fn a_backup_with_another_key_is_neither_renamed_nor_deleted() {
+fn a_backup_with_another_key_is_neither_marked_nor_deleted() {
     let cli = Cli::new();
     let ([old, new], folder) = (keys(&cli), cli.home().join("backups"));
     let to = folder.to_str().unwrap();

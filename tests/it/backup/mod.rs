@@ -5,6 +5,7 @@ mod copy;
 mod disaster_recovery;
 mod emulators;
 mod encryption;
+mod large;
 mod levels;
 mod restore;
 mod scheduled;

@@ -273,7 +273,8 @@ async fn failed_and_damaged_backups_are_written_again() {
     assert!(verified.code == 71 && verified.out.contains("is damaged"), "{verified:?}");
     replicas.launch(0);
     wait::until("a second backup", || (logged(&replicas, WRITTEN).len() == 2).then_some(()));
-    assert!(folder.join(format!("{name}.damaged")).exists());
+    let listed = cli.ok(&["backup", "list", "--from", to]);
+    assert!(listed.lines().any(|line| line.contains(name) && line.contains("DAMAGED")), "{listed}");
     cli.ok(&["backup", "verify", "--from", to]);
 }
 

@@ -17,7 +17,8 @@ async fn a_direct_grant_and_its_removal_appear_with_their_times() {
     });
     for roles in [&["repoWriter"][..], &[]] {
         pachd.set_roles("salaries", "user:alan@x.example", roles);
-        admin.ok("access list --refresh");
+        let history = admin.run("access list --project salaries --since 1d --refresh");
+        assert!(history.out.contains("alan"), "{history:?}");
     }
     assert!(!admin.ok("access list --project salaries").contains("alan"));
 

@@ -108,7 +108,7 @@ methods! {
 
     |service, request, handler| {
         let (_permit, call) = service.login_admission.admit(&request)?;
-        handler(service, call, request).await.map(super::into_response)
+        Box::pin(handler(service, call, request)).await.map(super::into_response)
     }
     authenticate(AuthenticateRequest) -> AuthenticateResponse: Self::sign_in;
 

@@ -53,7 +53,7 @@ pub(super) fn roles_of(
                 description,
                 command: command.clone(),
                 cluster: String::new(),
-            })
+            });
         };
         if !row.policy.is_empty() && policies.insert((&row.policy, &row.principal)) {
             add(format!("the roles of the policy {}", row.policy));

@@ -14,7 +14,7 @@ use super::sources::{
     BACKUP_KEY, CLIENT_SECRET, DATA_KEY, ENTERPRISE_SECRET, Entries, JOIN_TOKEN, Kind,
     PREVIOUS_KEYS, ROOT_TOKEN, Secrets,
 };
-use super::values::Release;
+use super::values::{Release, set};
 use super::{Directory, VALUES};
 use crate::installation::{ENVIRONMENT, files};
 use crate::output::{self, Exit, Failure};
@@ -279,7 +279,11 @@ impl Target {
             // The chart cannot count the nodes for `nodeSpread: auto`: Helm fails if it may not list them.
             if changes.iter().any(|it| it.source.file == DATA_KEY) && self.is_new() {
                 let count = self.kubectl.schedulable_nodes().to_string();
-                object["metadata"]["annotations"]["muster/schedulable-nodes"] = json!(count);
+                set(
+                    &mut object,
+                    &["metadata", "annotations", "muster/schedulable-nodes"],
+                    json!(count),
+                );
             }
             if !changes.is_empty() {
                 self.kubectl.store(&object)?;
@@ -335,6 +339,6 @@ fn changed(secret: &Value, changes: &[&Comparison]) -> Value {
         );
     }
     let mut secret = secret.clone();
-    secret["data"] = Value::Object(data);
+    set(&mut secret, &["data"], Value::Object(data));
     secret
 }

@@ -11,6 +11,7 @@ use super::sources::{
     BACKUP_KEY, BOOTSTRAP_TOKEN, CLIENT_SECRET, CONNECTORS, DATA_KEY, ENTERPRISE_SECRET,
     JOIN_TOKEN, LICENSE, PUBLIC_SECRET,
 };
+use super::values::set;
 use super::{Directory, NAMESPACE, VALUES};
 use crate::installation::license::License;
 use crate::installation::settings::FirstLogin;
@@ -113,27 +114,31 @@ impl NewInstallation<'_> {
             "upgrade": {"guard": true},
         });
         if let Some(image) = &self.options.image {
-            values["image"]["repository"] = json!(image);
+            set(&mut values, &["image", "repository"], json!(image));
         }
         if self.url.port != 443 {
-            values["sharedPort"]["service"]["ports"] = json!({"https": self.url.port, "http": 0});
+            set(
+                &mut values,
+                &["sharedPort", "service", "ports"],
+                json!({"https": self.url.port, "http": 0}),
+            );
         }
         if license.public_key.is_some() {
-            values["license"]["publicKeySecret"] = json!("muster-license");
+            set(&mut values, &["license", "publicKeySecret"], json!("muster-license"));
         }
         if !first.admin_groups.is_empty() {
-            values["setup"]["adminGroups"] = json!(first.admin_groups);
+            set(&mut values, &["setup", "adminGroups"], json!(first.admin_groups));
         }
         if first.connector.is_some() {
-            values["setup"]["connectors"]["existingSecret"] = json!("muster-login");
+            set(&mut values, &["setup", "connectors", "existingSecret"], json!("muster-login"));
         }
         if folder.join("tls/public.crt").exists() {
-            values["sharedPort"]["tls"]["secretName"] = json!(PUBLIC_SECRET);
+            set(&mut values, &["sharedPort", "tls", "secretName"], json!(PUBLIC_SECRET));
         }
 
         let destination = self.backup_to.map_or_default(Destination::to_string);
         if !destination.is_empty() {
-            values["backup"]["to"] = json!(destination);
+            set(&mut values, &["backup", "to"], json!(destination));
         }
         if folder.join(ENVIRONMENT).exists() {
             let store = match destination.split(':').next() {
@@ -141,17 +146,17 @@ impl NewInstallation<'_> {
                 Some("az") => "azure",
                 _ => "s3",
             };
-            values["backup"][store]["existingSecret"] = json!("muster-environment");
+            set(&mut values, &["backup", store, "existingSecret"], json!("muster-environment"));
         }
 
         for (region, count) in &self.options.regions {
-            values["group"]["regions"][region] = json!({"replicas": count});
+            set(&mut values, &["group", "regions", region], json!({"replicas": count}));
         }
         if let Some(domain) = &self.options.peer_domain {
-            values["group"]["peerDomain"] = json!(domain);
+            set(&mut values, &["group", "peerDomain"], json!(domain));
             // Pods join at the public address.
             if folder.join("tls").join(public_certificate::CA_FILE).exists() {
-                values["settings"]["join-ca"] = json!("/etc/muster/shared-tls/ca.crt");
+                set(&mut values, &["settings", "join-ca"], json!("/etc/muster/shared-tls/ca.crt"));
             }
         }
         values

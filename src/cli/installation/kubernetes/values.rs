@@ -1,7 +1,7 @@
 //! What the chart's values say about the releases and their Secrets.
 
 use muster_base::net::address::Address;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::VALUES;
 use crate::output::Failure;
@@ -10,7 +10,7 @@ pub(super) struct Values(Value);
 
 /// A Helm release. A group has one for each region.
 pub(super) struct Release {
-    /// The name of its StatefulSet, and the prefix of its Secrets.
+    /// The name of its `StatefulSet`, and the prefix of its Secrets.
     pub(super) name: String,
     pub(super) region: Option<String>,
 }
@@ -53,4 +53,15 @@ impl Values {
         };
         regions.iter().map(release).collect()
     }
+}
+
+/// Sets a value in a document, and creates the maps above it.
+pub(super) fn set(document: &mut Value, path: &[&str], value: Value) {
+    let Some((key, rest)) = path.split_first() else {
+        *document = value;
+        return;
+    };
+    let mut map = if let Value::Object(map) = document.take() { map } else { Map::new() };
+    set(map.entry(*key).or_insert(Value::Null), rest, value);
+    *document = Value::Object(map);
 }

@@ -155,11 +155,15 @@ impl Confirmation<'_> {
                 && names.len() < GROUPS_PER_SEARCH_MAX
                 && let Some((name, all)) = remaining.next()
             {
-                filter.push_str(&format!(
-                    "(&({name_attribute}={}){})",
-                    ldap_escape(name),
-                    String::from_iter(all)
-                ));
+                filter.extend([
+                    "(&(",
+                    name_attribute,
+                    "=",
+                    &ldap_escape(name),
+                    ")",
+                    &String::from_iter(all),
+                    ")",
+                ]);
                 names.push(name);
             }
 

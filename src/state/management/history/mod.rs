@@ -95,7 +95,7 @@ impl AccessHistory {
         }
 
         scope.reported_from = scope.reported_from.known().unwrap_or(scope.complete_from);
-        let old: BTreeSet<AccessFact> = old.iter().flat_map(facts::of_report).collect();
+        let old: BTreeSet<AccessFact> = facts::of_report(&old.unwrap_or_default()).collect();
         let new: BTreeSet<AccessFact> = facts::of_report(new).collect();
         old.difference(&new).for_each(|fact| scope.push(fact.clone(), false, now));
         new.difference(&old).for_each(|fact| scope.push(fact.clone(), true, now));

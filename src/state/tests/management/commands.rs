@@ -86,6 +86,31 @@ impl ScriptLine<'_> {
                     cluster: id,
                 }),
             }),
+            "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
+            "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
+                user: id,
+                account: self.text("account"),
+            }),
+            "accounts-forget" => {
+                Kind::ForgetAccounts(muster_log::ForgetAccounts { connector_id: id })
+            }
+            "user-unlock" => Kind::UnlockUser(UnlockUser { user: id }),
+            "rotation" => Kind::RequestRotation(RequestRotation { clusters: vec![id] }),
+            "submit" => Kind::SubmitSecrets(SubmitSecrets {
+                agent_secret_digest: digest(&id, &self.text("agent")),
+                rotation: self.number("requested").unwrap_or(0) * 1_000_000,
+                secret_digest: self.secret().unwrap_or_default(),
+                client_id: self.linked_client().unwrap_or_default().id,
+                client_secret_sealed: self.linked_client().unwrap_or_default().secret_sealed,
+                id,
+            }),
+            _ => return self.access_command(verb),
+        })
+    }
+
+    fn access_command(&self, verb: &str) -> Option<Kind> {
+        let id = self.word(1);
+        Some(match verb {
             "access-refresh" => {
                 Kind::RefreshAccess(muster_log::RefreshAccess { clusters: vec![id] })
             }
@@ -106,24 +131,6 @@ impl ScriptLine<'_> {
                     successor: self.text("to"),
                     ..muster_log::RoleWithdrawal::default()
                 }),
-            }),
-            "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
-            "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
-                user: id,
-                account: self.text("account"),
-            }),
-            "accounts-forget" => {
-                Kind::ForgetAccounts(muster_log::ForgetAccounts { connector_id: id })
-            }
-            "user-unlock" => Kind::UnlockUser(UnlockUser { user: id }),
-            "rotation" => Kind::RequestRotation(RequestRotation { clusters: vec![id] }),
-            "submit" => Kind::SubmitSecrets(SubmitSecrets {
-                agent_secret_digest: digest(&id, &self.text("agent")),
-                rotation: self.number("requested").unwrap_or(0) * 1_000_000,
-                secret_digest: self.secret().unwrap_or_default(),
-                client_id: self.linked_client().unwrap_or_default().id,
-                client_secret_sealed: self.linked_client().unwrap_or_default().secret_sealed,
-                id,
             }),
             _ => return None,
         })

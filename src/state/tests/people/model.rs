@@ -81,7 +81,8 @@ impl Company {
             self.site.enter(Login { groups: &person.groups, ..Login::ldap(&person.id, &address) });
         assert_eq!(token.is_none(), person.is_locked, "{person:?}");
         for former in person.tokens.iter_mut().filter(|it| it.address != address) {
-            former.is_valid = false;
+            // It stays while the person's account at the other connector has that address.
+            former.is_valid &= self.site.groups_of(&former.text).is_some();
         }
         person.tokens.extend(token.map(|text| Token { text, address, is_valid: true }));
     }

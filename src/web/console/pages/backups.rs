@@ -61,7 +61,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         } else {
             "Scheduled"
         },
-        is_damaged: is_damaged(&backup.name, &findings),
+        is_damaged: backup.damaged,
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
     Ok(context.show(&Backups {
@@ -100,11 +100,6 @@ fn problem(findings: &[HealthFinding]) -> Option<(ProblemKind, &str)> {
         let kind = ProblemKind::with_label(&finding.kind)?;
         (kind.wording().concern == Concern::Backups).then_some((kind, finding.text.as_str()))
     })
-}
-
-fn is_damaged(backup: &str, findings: &[HealthFinding]) -> bool {
-    let label = ProblemKind::BackupsDamaged.label();
-    findings.iter().any(|finding| finding.kind == label && finding.text.contains(backup))
 }
 
 fn status_card(

@@ -125,7 +125,9 @@ async fn the_checklist_of_a_lock_has_commands_that_empty_it() {
     assert!(is_valid(&site, by_ann.trim()).await);
 
     let commands = || {
-        let shown = site.admin.ok(&["user", "describe-lock", "ann@example.com", "-o", "json"]);
+        // The release gives the lock another name.
+        let name = site.admin.ok(&["user", "list-locks", "-o", "name"]);
+        let shown = site.admin.ok(&["user", "describe-lock", name.trim(), "-o", "json"]);
         let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
         let items = shown["remaining"]["items"].as_array().unwrap().iter();
         items.map(|item| item["command"].as_str().unwrap().to_owned()).collect::<Vec<_>>()

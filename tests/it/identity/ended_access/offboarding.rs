@@ -45,7 +45,7 @@ fn findings(site: &Site) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leavers_project_goes_to_a_colleague_and_the_newcomer_gets_nothing() {
     let (site, provider) = start(1).await;
-    for name in ["ann", "bob"] {
+    for name in ["ann", "bob", "cat"] {
         assert!(signs_in(&site, &provider, name, &format!("{name}@example.com")).await);
     }
     let pachd = with_roles_of_ann(&site).await;
@@ -62,6 +62,7 @@ async fn a_leavers_project_goes_to_a_colleague_and_the_newcomer_gets_nothing() {
     assert!(plan.code == 0 && plan.out.contains("goes to user:bob@example.com"), "{plan:?}");
 
     drop(agent);
+    release("--to cat@example.com --yes --wait 1s");
     let stored = release("--to bob@example.com --yes --wait 1s");
     assert!(stored.code == 7 && stored.err.contains("lab: "), "{stored:?}");
     assert!(!signs_in(&site, &provider, "next", "ann@example.com").await, "the roles remain");
@@ -76,9 +77,8 @@ async fn a_leavers_project_goes_to_a_colleague_and_the_newcomer_gets_nothing() {
         [""; 0],
         "a policy's role is not handed over"
     );
-    assert!(
-        site.admin.ok(&words("auth get enterprise")).contains("user:bob@example.com: [onCall]")
-    );
+    let at_muster = site.admin.ok(&words("auth get enterprise"));
+    assert!(at_muster.contains("user:cat@example.com: [onCall]"), "these have moved at once");
     assert!(!findings(&site).contains("ann@"));
     assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
     assert!(!signs_in(&site, &provider, "ann", "ann@example.com").await, "the leaver stays locked");
@@ -115,4 +115,21 @@ async fn a_new_address_ends_the_old_tokens_and_one_command_moves_the_roles() {
     });
     assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
     assert!(!site.admin.run(&["doctor"]).out.contains("cannot sign in as"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomer_waits_until_the_clusters_are_read_after_the_leaver() {
+    let (site, provider) = start(1).await;
+    let pachd = TestPachd::start(11).await;
+    site.admin.ok(&words(&enroll("lab", &pachd)));
+    let _agent = start_agent(&site, &pachd);
+    wait::until("the report", || (site.admin.run(&words("access list")).code == 0).then_some(()));
+    // Readings are dated in whole seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+
+    assert!(signs_in(&site, &provider, "ann", "ann@example.com").await);
+    assert!(signs_in(&site, &provider, "ann", "smith@example.com").await);
+    assert!(!signs_in(&site, &provider, "next", "ann@example.com").await);
+    site.admin.ok(&words("access list --refresh"));
+    assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
 }

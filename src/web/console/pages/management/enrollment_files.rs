@@ -82,6 +82,7 @@ async fn files_page(context: &RequestContext) -> Result<Page<'_>, Status> {
         server: &created.shared_address,
         ca_cert: if text("ca") == "public" { "" } else { &created.ca_cert },
         root_token: "",
+        redirect: "",
         replace_login: text("login") == "replace",
         platform: Platform::Kubernetes(Kubernetes {
             image: &created.agent_image,

@@ -77,7 +77,7 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
     let person = api(context).describe_user(DescribeUserRequest { user: user.to_owned() }).await;
     let tokens = token_names(&person.map_or_default(|it| it.into_inner().enrollment_tokens));
     if !tokens.is_empty() {
-        form = form.effect(&format!(
+        form = form.effect(format!(
             "The user's enrollment tokens are revoked: {tokens}. Tell whoever holds one."
         ));
     }
@@ -126,7 +126,7 @@ pub(in crate::console) async fn unlock(context: &RequestContext) -> Outcome {
         );
     let lock = api(context).describe_lock(DescribeLockRequest { user: user.clone() }).await;
     if let Some(text) = absence_text(&lock.map_or_default(|it| it.into_inner().absent_from)) {
-        form = form.effect(&sentence(&text));
+        form = form.effect(sentence(&text));
     }
     form.run_then("Unlock the user", PATH, async {
         let done = api(context).unlock_user(UnlockUserRequest { user: user.clone() }).await?;

@@ -258,12 +258,10 @@ pub(super) fn activity(context: &RequestContext, row: &AccessRow) -> String {
         count(row.known_members, "known member")
     } else if expiry.is_empty() {
         String::new()
+    } else if row.tokens_without_expiry > 0 {
+        "Tokens never expire".to_owned()
     } else {
-        if row.tokens_without_expiry > 0 {
-            "Tokens never expire".to_owned()
-        } else {
-            format!("Tokens expire {}", Time::minute(row.tokens_expire_at).text())
-        }
+        format!("Tokens expire {}", Time::minute(row.tokens_expire_at).text())
     }
 }
 

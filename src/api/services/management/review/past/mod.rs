@@ -7,6 +7,7 @@ mod tests;
 mod timeline;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use muster_log::{AccessChange, AccessFact, AccessFactKind as Kind};
 use muster_proto::v1::{AccessGapKind, ClusterFilter, ListAccessRequest};
@@ -15,6 +16,7 @@ use muster_state::LogTime;
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
+use muster_state::management::access_reports::AccessReport;
 use muster_state::management::history::{AccessHistory, OWN_SCOPE, ScopeHistory, facts};
 use muster_system::saturating_cast;
 use muster_views::fleet::rfc3339;
@@ -53,7 +55,7 @@ impl Window {
             return Err(Status::invalid_argument("the period ends before it starts"));
         }
         // The clock of the client may be a little ahead.
-        if window.since - now > std::time::Duration::from_mins(1) {
+        if window.since - now > Duration::from_mins(1) {
             return Err(Status::invalid_argument("the time is in the future"));
         }
         Ok(Some(window))
@@ -136,6 +138,9 @@ pub(super) fn list<'a>(
     Ok(has_resource)
 }
 
+/// An agent counts as silent only this long after its last report.
+const SILENCE_NOTICED: Duration = Duration::from_mins(2);
+
 static EMPTY: std::sync::LazyLock<ScopeHistory> = std::sync::LazyLock::new(ScopeHistory::default);
 
 /// They have no attributes any more, so only their IDs can select them.
@@ -195,7 +200,7 @@ fn of_cluster(
                 earlier.chain(fleet.next_members.keys().copied()).map(str::to_owned).collect();
             report.excerpt(principals, &groups)
         }
-        (report, _) => report.map_or_default(|it| it.outline()),
+        (report, _) => report.map_or_default(AccessReport::outline),
     };
 
     let resources = present.bindings.iter().map(|it| (it.project.as_str(), it.repo.as_str()));
@@ -279,7 +284,9 @@ fn gap(
     ]
     .into_iter()
     .find_map(|(fact, kind, text)| {
-        let span = timeline.get(fact, "", "").iter().find(|span| window.overlaps(*span))?;
+        let lead = if fact == Kind::Stale { SILENCE_NOTICED } else { Duration::ZERO };
+        let spans = timeline.get(fact, "", "").advanced(lead);
+        let span = spans.iter().find(|span| window.overlaps(*span))?;
         Some((kind, format!("{text} {}", during(span))))
     })
 }

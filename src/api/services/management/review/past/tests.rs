@@ -219,7 +219,7 @@ impl World {
     }
 
     fn step(&mut self, is_busy: bool) {
-        self.now = self.now + STEP;
+        self.now += STEP;
         self.apply(log::EndPolicies {});
         if is_busy {
             self.act();
@@ -353,7 +353,7 @@ fn a_project_has_the_roles_of_its_cluster_and_the_history_says_what_it_lacks() {
     assert_eq!((answer.incomplete, since(&world, start - STEP, "pay").incomplete), (0, 2));
     assert_eq!(since(&world, start, "typo").warnings, ["no cluster reports the project typo"]);
 
-    world.now = world.now + STEP * 3;
+    world.now += STEP * 3;
     world.step(false);
     assert!(since(&world, start, "pay").gaps[0].detail.contains("Muster was down"));
 }
@@ -361,7 +361,6 @@ fn a_project_has_the_roles_of_its_cluster_and_the_history_says_what_it_lacks() {
 /// Run it with `--release --ignored --nocapture`.
 #[test]
 #[ignore = "a benchmark"]
-#[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "a benchmark")]
 fn size_and_speed_after_400_days() {
     let mut world = World::new(1, 300, 2000);
     for id in Vec::from_iter(world.clusters.keys().cloned()) {
@@ -372,7 +371,7 @@ fn size_and_speed_after_400_days() {
     world.step(false);
     let (start, before) = (world.now, world.snapshot_bytes());
     for number in 0..400 * 500 {
-        world.now = world.now + Duration::from_secs(86_400 / 500);
+        world.now += Duration::from_secs(86_400 / 500);
         let id = world.any_cluster();
         world.toggle_role(&id, 100);
         world.report(&id);

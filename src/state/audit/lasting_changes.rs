@@ -1,0 +1,63 @@
+//! The changes whose loss in a restore would matter, so that a backup follows them.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use muster_log::AuditRecord;
+
+use super::class::RecordClass;
+use crate::auth::principal::ROBOT_PREFIX;
+use crate::{LogTime, State};
+
+// Each step of a configuration has its own record.
+const WITHOUT_DATA: [&str; 16] = [
+    "/muster.v1.Backup/",
+    "/muster.v1.Console/",
+    "/muster.v1.Fleet/DeclareOutage",
+    "/muster.v1.Fleet/EndMaintenance",
+    "/muster.v1.Fleet/EndSilence",
+    "/muster.v1.Fleet/SetSilence",
+    "/muster.v1.Fleet/StartMaintenance",
+    "/muster.v1.Incident/",
+    "/muster.v1.Management/ApplyConfiguration",
+    "/muster.v1.Management/PlanConfiguration",
+    "/muster.v1.Management/RefreshAccess",
+    "/muster.v1.Notification/Check",
+    "/muster.v1.Notification/Retry",
+    "/muster.v1.Notification/Test",
+    "/muster.v1.Provider/CheckConnector",
+    "/muster.v1.Replica/",
+];
+
+/// Whoever has a token that ends sooner gets new ones regularly.
+const SHORT_LIFETIME: Duration = Duration::from_hours(24);
+
+impl State {
+    /// The log index of the last such change after `index`.
+    pub fn last_change_after(&self, index: u64) -> Option<u64> {
+        let is_lasting =
+            |expires: LogTime| expires == LogTime::NEVER || expires > self.time + SHORT_LIFETIME;
+        let robot_tokens = LazyCell::new(|| {
+            let tokens = self.auth.tokens().by_subject_prefix(ROBOT_PREFIX).map(|(_, token)| token);
+            tokens
+                .filter(|it| is_lasting(it.expires))
+                .map(|it| it.issued_index)
+                .collect::<BTreeSet<_>>()
+        });
+
+        let matters = |record: &AuditRecord| match record.rpc.as_str() {
+            "/auth_v2.API/GetRobotToken" => robot_tokens.contains(&record.index),
+            "/muster.v1.Management/CreateEnrollmentToken" => {
+                let mut tokens = self.management.enrollment_tokens().iter();
+                tokens.any(|it| it.created() == record.time() && is_lasting(it.expires()))
+            }
+            rpc => !WITHOUT_DATA.iter().any(|service| rpc.starts_with(service)),
+        };
+        let mut later =
+            self.audit.newest_before(u64::MAX).take_while(|record| record.index > index);
+        let change =
+            later.find(|record| RecordClass::of(record) == RecordClass::Change && matters(record));
+        change.map(|record| record.index)
+    }
+}
