@@ -10,7 +10,8 @@
 //! license enterprise quarantine unknown_clusters auth audit server_info restart_lease
 //! fleet events incidents notifications monitoring
 //! identity management people directory provider
-//! access_facts registration idempotency restore carry_over changes clock_reset rehearsal comparison invariants
+//! access_facts lasting_changes registration idempotency restore carry_over
+//! changes clock_reset rehearsal comparison invariants
 //! ```
 //!
 //! A command belongs to the last subject that it needs. Rules that several commands share borrow
@@ -39,6 +40,7 @@ pub mod idempotency;
 pub mod identity;
 pub mod incidents;
 pub mod invariants;
+mod lasting_changes;
 pub mod level;
 pub mod license;
 pub mod limits;

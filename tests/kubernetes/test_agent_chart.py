@@ -37,7 +37,12 @@ affinity: {{podAffinity: {{}}}}
 extraEnv: [{{name: MUSTER_AGENT_INTERVAL, value: 1m}}]
 """)
 # test_enrollment.py has these.
-NEED_A_CLUSTER = [("credentials", "enrollmentToken"), ("credentials", "rootToken"), ("server", "caCert"), ("pachd", "tlsSecret")]
+NEED_A_CLUSTER = [
+    ("credentials", "enrollmentToken"),
+    ("credentials", "rootToken"),
+    ("server", "caCert"),
+    ("pachd", "tlsSecret"),
+]
 REQUIRED_FOR_ENROLLMENT = [("enrollment", "id"), ("enrollment", "url"), ("server", "address")]
 
 

@@ -15,7 +15,6 @@ pub mod blocks;
 pub mod chain;
 pub(crate) mod class;
 pub(super) mod command_records;
-mod lasting_changes;
 mod records;
 mod reserve;
 mod shares;
@@ -170,6 +169,12 @@ impl AuditLog {
     pub(crate) fn changes_since(&self, time: LogTime) -> impl Iterator<Item = Arc<AuditRecord>> {
         let recent = self.newest_before(u64::MAX).take_while(move |record| record.time() >= time);
         recent.filter(|record| RecordClass::of(record) == RecordClass::Change)
+    }
+
+    /// The administrative changes after this log index, newest first.
+    pub(crate) fn changes_after(&self, index: u64) -> impl Iterator<Item = Arc<AuditRecord>> {
+        let later = self.newest_before(u64::MAX).take_while(move |record| record.index > index);
+        later.filter(|record| RecordClass::of(record) == RecordClass::Change)
     }
 
     /// Whether the window has ended and its counts are to be recorded by the next entry.

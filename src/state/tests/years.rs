@@ -131,7 +131,7 @@ impl Years {
             (outline.audit().last(), invariants::first_broken(&outline)),
             (state.audit().last(), None)
         );
-        assert!(outline.audit().len() < 2000);
+        assert!(outline.audit().iter().count() < 2000);
         state
     }
 }

@@ -46,6 +46,15 @@ impl Company {
             7 => self.lock(at),
             _ => self.unlock(at),
         }
+
+        // The token of a former address ends once the person's accounts at both connectors have left it.
+        for person in &mut self.people {
+            for former in
+                person.tokens.iter_mut().filter(|it| person.addresses.last() != Some(&it.address))
+            {
+                former.is_valid &= self.site.groups_of(&former.text).is_some();
+            }
+        }
     }
 
     fn hire(&mut self) {
@@ -80,10 +89,6 @@ impl Company {
         let token =
             self.site.enter(Login { groups: &person.groups, ..Login::ldap(&person.id, &address) });
         assert_eq!(token.is_none(), person.is_locked, "{person:?}");
-        for former in person.tokens.iter_mut().filter(|it| it.address != address) {
-            // It stays while the person's account at the other connector has that address.
-            former.is_valid &= self.site.groups_of(&former.text).is_some();
-        }
         person.tokens.extend(token.map(|text| Token { text, address, is_valid: true }));
     }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use muster_log::AuditRecord;
 
-use super::class::RecordClass;
 use crate::auth::principal::ROBOT_PREFIX;
 use crate::{LogTime, State};
 
@@ -54,10 +53,6 @@ impl State {
             }
             rpc => !WITHOUT_DATA.iter().any(|service| rpc.starts_with(service)),
         };
-        let mut later =
-            self.audit.newest_before(u64::MAX).take_while(|record| record.index > index);
-        let change =
-            later.find(|record| RecordClass::of(record) == RecordClass::Change && matters(record));
-        change.map(|record| record.index)
+        self.audit.changes_after(index).find(|record| matters(record)).map(|record| record.index)
     }
 }
