@@ -288,7 +288,7 @@ impl State {
     }
 
     /// SHA-256 over the state without log index, time, quarantine, the health of clusters,
-    /// incidents and the deliveries of notifications: equal before and after a restore.
+    /// incidents, the history of access and the deliveries of notifications: equal before and after a restore.
     pub fn content_digest(&self) -> Digest {
         let mut hash = Sha256::new();
         for record in self.records().map(comparable).filter_map(restorable_content) {
@@ -323,9 +323,11 @@ fn restorable_content(mut record: Record) -> Option<Record> {
     if let Some(Kind::Receivers(records)) = &mut record.kind {
         records.receivers.iter_mut().for_each(notifications::clear_deliveries);
     }
-    if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty() || !it.gaps.is_empty())
-    {
-        return None;
+    if let Some(Kind::Management(it)) = &record.kind {
+        let is_history = it.history.is_some() || !it.history_parts.is_empty();
+        if is_history || !it.lost.is_empty() || !it.gaps.is_empty() {
+            return None;
+        }
     }
 
     let is_content = !matches!(

@@ -11,7 +11,7 @@ pytest.register_assert_rewrite("guide", "release", "members")
 import guide
 from provider import Provider
 from release import Release
-from rendering import load
+from rendering import guide_values, load
 
 from cluster import MUSTER, VERSION, Cluster
 
@@ -37,6 +37,7 @@ def shared_release(cluster, provider):
         try:
             guide.install(release, guide.commands(guide.INSTALL, guide.START))
             release.values = load(release.read(guide.VALUES))
+            assert release.values == guide_values("## The installation directory")
             release.kubectl("config", "set-context", "--current", "--namespace", release.namespace)
         except AssertionError as error:
             error.add_note(release.describe())

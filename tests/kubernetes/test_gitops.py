@@ -226,7 +226,7 @@ def test_all_values_of_the_guide_render():
 
 
 def test_the_installation_of_the_guide_follows_its_secrets_and_names_the_console():
-    values = guide_values("## Install")
+    values = guide_values("## The installation directory")
     assert "sign in at https://muster.example/console" in notes(values)
     assert "WARNING" not in notes(values)
 
@@ -291,8 +291,8 @@ def test_warnings():
 
 
 def test_the_guide_provides_all_secrets_without_the_script():
-    guide = GUIDE.read_text().split("### Use an external secret store")[1]
-    values = guide_values("### Use an external secret store")
+    guide = GUIDE.read_text().split("## Use an external secret store")[1]
+    values = guide_values("## Use an external secret store")
     objects = render(values | {"license": {"key": {"value": "a-code"}}})
     pod = server_pod(objects)["spec"]
     secrets = [it["secret"] for it in pod["volumes"] if "secret" in it]

@@ -14,7 +14,7 @@ from rendering import (
     variables,
 )
 
-GUIDE_VALUES = guide_values("### Install in three clusters", REGIONS_GUIDE)
+GUIDE_VALUES = guide_values("## The installation directory") | guide_values("### Write the installation", REGIONS_GUIDE)
 PODS = ["muster-ap-0", "muster-eu-0", "muster-eu-1", "muster-us-0", "muster-us-1"]
 
 

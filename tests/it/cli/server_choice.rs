@@ -24,6 +24,7 @@ const WITHOUT_CHOICE: &[&str] = &[
     "connect",
     "demo",
     "health",
+    "install-secrets",
     "license inspect",
     "init",
     "install",
