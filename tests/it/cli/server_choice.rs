@@ -67,6 +67,7 @@ fn arguments(name: &str, command: &Command) -> String {
         | "connector check"
         | "replica add"
         | "replica prefer" => "a",
+        "cluster enroll" => "a --url https://a.example",
         "cluster update" => "a --tier t",
         "incident ack" => "1",
         "receiver create" => "webhook w http://127.0.0.1:9",
