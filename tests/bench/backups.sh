@@ -68,7 +68,7 @@ report() {
 start --restore "$work/old.snap"
 retry "$muster" restore confirm --yes
 for _ in {1..10}; do
-  "$muster" backup create --timeout 10m >/dev/null 2>&1
+  "$muster" backup create --rpc-timeout 10m >/dev/null 2>&1
 done
 sleep 35
 settle
@@ -81,5 +81,5 @@ start
 report 'new leader'
 
 begin
-"$muster" backup create --timeout 10m >/dev/null 2>&1
+"$muster" backup create --rpc-timeout 10m >/dev/null 2>&1
 report 'one backup'

@@ -68,7 +68,7 @@ async fn the_plan_of_a_random_configuration_equals_the_change_that_follows() {
         let mut previews = Vec::new();
         for roles in ["accessViewer", "clusterAdmin"] {
             admin.with_roles(roles, || {
-                previews.push(admin.json("apply --prune --dry-run -f all.json"))
+                previews.push(admin.json("apply --prune --dry-run -f all.json"));
             });
         }
         let plan = admin.json("apply --prune --yes -f all.json");
