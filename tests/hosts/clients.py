@@ -1,7 +1,7 @@
 """What reaches Muster through its public address: a browser, a cluster, and a steady stream of requests."""
 
+import json
 import re
-import secrets
 import shlex
 import ssl
 import subprocess
@@ -51,14 +51,11 @@ class Route:
 
 def enroll_cluster():
     pachd = Pachd("127.0.0.1", Route())
-    create_token = guide.commands("## Enroll a cluster", MANAGEMENT)[0]
-    start_agent = guide.enrollment_step("muster agent")
-    start_agent = start_agent.replace("PACHD_ADDRESS", f"grpc://{pachd.address}:{pachd.port}")
-
-    Path("ca.crt").symlink_to(CA)
-    Path("root-token").write_text(secrets.token_hex(32))
-    shell(create_token)
-    shell(f"{start_agent} --record record.json > agent.log 2>&1 &")
+    (enroll,) = guide.commands("## Enroll a cluster", MANAGEMENT)
+    written = attempt(f"{enroll} --pachd grpc://{pachd.address}:{pachd.port} -o json")
+    assert written.returncode == 0, written
+    (start_agent,) = json.loads(written.stdout)["commands"]
+    shell(f"{start_agent} > agent.log 2>&1 &")
     until("the enrollment", lambda: "payroll" in attempt("muster cluster list --managed=true").stdout)
     return pachd
 
