@@ -51,8 +51,8 @@ class Route:
 
 def enroll_cluster():
     pachd = Pachd("127.0.0.1", Route())
-    (enroll,) = guide.commands("## Enroll a cluster", MANAGEMENT)
-    written = attempt(f"{enroll} --pachd grpc://{pachd.address}:{pachd.port} -o json")
+    enroll = guide.commands("## Enroll a cluster", MANAGEMENT)[0]
+    written = attempt(f"{enroll} --pachd grpc://{pachd.address}:{pachd.port} --out . -o json")
     assert written.returncode == 0, written
     (start_agent,) = json.loads(written.stdout)["commands"]
     shell(f"{start_agent} > agent.log 2>&1 &")
