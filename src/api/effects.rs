@@ -32,6 +32,8 @@ pub(crate) struct Comparison<'a> {
     /// The regions that gain a cluster.
     entered_regions: BTreeSet<String>,
     sum: EffectSum,
+    /// The clusters for which a changed silence or receiver stays as it is.
+    kept: EffectSum,
     /// Identifies the plan, so that a confirmation fails if the plan has changed since it was shown.
     /// It leaves out incidents, which come and go on their own.
     digest: Sha256,
@@ -97,6 +99,7 @@ impl<'a> Comparison<'a> {
             receivers: Vec::new(),
             entered_regions: BTreeSet::new(),
             sum: EffectSum::default(),
+            kept: EffectSum::default(),
             digest: Sha256::new(),
         }
     }
@@ -121,7 +124,7 @@ impl<'a> Comparison<'a> {
         Effects {
             digest: self.digest.finalize().to_vec(),
             warning_details: warnings,
-            ..self.sum.into_effects()
+            ..self.sum.into_effects_beside(&self.kept)
         }
     }
 
@@ -165,7 +168,11 @@ impl<'a> Comparison<'a> {
         let incidents =
             if is_changed || !effects.is_empty() { self.incidents(id) } else { Vec::new() };
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
-            effects.extend(routes.effect(id, old, new));
+            let effect = routes.effect(id, old, new);
+            if effect.is_none() && routes.is_changed && routes.gets_afterwards(id, new) {
+                self.kept.add(of_cluster(id, named(EffectKind::RoutingBegins, routes.name)));
+            }
+            effects.extend(effect);
         }
         if old.is_none_or(|old| old.region() != new.region()) {
             self.entered_regions.insert(new.region().to_owned());
@@ -178,7 +185,7 @@ impl<'a> Comparison<'a> {
             self.digest_effects(id, &effects);
         }
         for effect in effects.into_iter().chain(incidents) {
-            self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
+            self.sum.add(of_cluster(id, effect));
         }
     }
 
@@ -205,6 +212,9 @@ impl<'a> Comparison<'a> {
             let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
             let has = self.after.coverage(name, id, new);
             if had == has {
+                if has != Coverage::None && self.changed_silences.contains(name) {
+                    self.kept.add(of_cluster(id, named(EffectKind::MaintenanceBegins, name)));
+                }
                 continue;
             }
 
@@ -259,6 +269,12 @@ impl<'a> Routes<'a> {
         }
     }
 
+    fn gets_afterwards(&self, id: &str, cluster: &Cluster) -> bool {
+        self.after.as_ref().is_some_and(|route| {
+            route.gets_loss_of(id, cluster) && route.selects(id, cluster, Severity::Critical)
+        })
+    }
+
     fn effect(&self, id: &str, old: Option<&Cluster>, new: &Cluster) -> Option<Effect> {
         let change = |severity| {
             let gets = |route: &Route<'_>, cluster| {
@@ -310,6 +326,10 @@ impl Side<'_> {
     fn severity(&self, kind: IncidentKind, id: &str) -> Option<Severity> {
         self.evaluated.incidents().find_open(kind, id).map(|incident| incident.severity())
     }
+}
+
+fn of_cluster(id: &str, effect: Effect) -> Effect {
+    Effect { clusters: 1, ids: vec![id.to_owned()], ..effect }
 }
 
 pub(crate) fn named(kind: EffectKind, name: &str) -> Effect {

@@ -13,7 +13,7 @@ use muster_proto::v1::{
     HealthLevel, ListIncidentsRequest, SummaryRequest, SummaryResponse,
 };
 use muster_text::escape::escape;
-use muster_text::{format_duration, go_duration};
+use muster_text::{format_seconds, go_duration, rounded_seconds};
 use muster_views::cluster::Cluster;
 use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::{STATES, liveness_name, silenced_clusters, state_name};
@@ -284,7 +284,7 @@ fn license_text(seconds_left: Option<i64>) -> String {
         None => "NONE".to_owned(),
         Some(left) if left <= 0 => "EXPIRED".to_owned(),
         Some(left) => {
-            let left = format_duration(left.unsigned_abs().saturating_mul(1000));
+            let left = format_seconds(rounded_seconds(left.unsigned_abs()));
             format!("ACTIVE, expires in {left}")
         }
     }
@@ -497,7 +497,7 @@ mod tests {
         expect![[r#"
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
-            license:  ACTIVE, expires in 212d
+            license:  ACTIVE, expires in 212 days
             clusters: 10000: 4 unknown, 9996 up; 40 of the 10000 silenced
 
             c does not respond: no connection

@@ -41,6 +41,8 @@ struct Entry {
     page_title: String,
     text: String,
     lowercase_heading: String,
+    /// The words of a heading such as `MusterNoLeader` or `no_leader`, in lower case.
+    name_words: String,
     lowercase_text: String,
 }
 
@@ -96,6 +98,7 @@ fn entries_of(page: Page) -> Vec<Entry> {
     let page_title = sections.first().map_or_default(|first| first.heading.clone());
     let entry = |(section, text): (Section, String)| Entry {
         lowercase_heading: section.heading.to_lowercase(),
+        name_words: name_words(&section.heading),
         lowercase_text: format!("{page_title} {text}").to_lowercase(),
         page_title: page_title.clone(),
         section,
@@ -104,11 +107,26 @@ fn entries_of(page: Page) -> Vec<Entry> {
     sections.into_iter().zip(texts).map(entry).collect()
 }
 
+fn name_words(heading: &str) -> String {
+    let mut words = String::new();
+    for letter in heading.strip_prefix("Muster").unwrap_or(heading).chars() {
+        if letter.is_uppercase() || letter == '_' {
+            words.push(' ');
+        }
+        if letter != '_' {
+            words.extend(letter.to_lowercase());
+        }
+    }
+    words
+}
+
 /// A greater rank is better, and earlier fields decide first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// The position among the runbooks that the caller has named.
     as_runbook: Option<Reverse<usize>>,
+    /// The query has just the words of a runbook's name, in any order.
+    is_named_runbook: bool,
     words: usize,
     /// A query such as `restore backup` asks for the procedure whose heading has the same verb.
     is_asked_procedure: bool,
@@ -126,14 +144,29 @@ impl Entry {
         let verb = self.lowercase_heading.split_whitespace().next().map(stem);
         let is_asked_procedure = self.section.page.has_runbooks() && verb == stems.first().copied();
 
-        let mut rank = Rank { as_runbook, words: 0, is_asked_procedure, is_primary, score: 0 };
+        let is_named_runbook = self.section.page.has_runbooks() && self.has_name(stems);
+
+        let mut rank = Rank {
+            as_runbook,
+            is_named_runbook,
+            words: 0,
+            is_asked_procedure,
+            is_primary,
+            score: 0,
+        };
         for stem in stems {
             let score = HEADING_WEIGHT * occurrences(&self.lowercase_heading, stem)
                 + occurrences(&self.lowercase_text, stem);
             rank.words += usize::from(score > 0);
             rank.score += score;
         }
-        (rank.words > 0 || as_runbook.is_some()).then_some(rank)
+        (rank.words > 0 || is_named_runbook || as_runbook.is_some()).then_some(rank)
+    }
+
+    fn has_name(&self, stems: &[&str]) -> bool {
+        let own = stems_of(&self.name_words);
+        let has_words = own.len() == stems.len() && own.iter().all(|it| stems.contains(it));
+        !stems.is_empty() && (has_words || stems == [stem(&self.lowercase_heading)])
     }
 
     fn excerpt(&self, stems: &[&str]) -> String {
@@ -172,6 +205,7 @@ mod tests {
             ("silence", "guides/silences.md"),
             ("lost majority", "runbooks/recovery.md"),
             ("disk_full", "runbooks/problems.md"),
+            ("the license has expired", "runbooks.md"),
         ] {
             let pages: Vec<_> =
                 search(query, &[]).iter().take(3).map(|it| it.section.page.path).collect();

@@ -10,8 +10,8 @@ use muster_log::{NextOccurrence, Rejection, RejectionKind};
 use muster_state::fleet::silence::{Schedule, Silence};
 use muster_state::monitoring::silences::commands::SCHEDULE_BYTES_MAX;
 use muster_state::rejection::{self, invalid};
-use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State, limits};
+use muster_text::format_seconds;
 
 /// How many starts are checked for overlapping occurrences. With a monthly schedule, they span two
 /// leap years.
@@ -235,7 +235,7 @@ mod tests {
             ("nightly", 60, "cron expression"),
             ("@daily", 0, "at least a second"),
             ("@daily", 24 * 60, "shorter than"),
-            ("* 2 * * *", 120, "between two starts, 1m00s"),
+            ("* 2 * * *", 120, "between two starts, 1m"),
             ("0 2 1-7 * */7", 30, "match both"),
             ("0 2 */2 * SAT", 30, "match both"),
             ("0 18 1-7,15-21 * TUE", 30, "match both"),

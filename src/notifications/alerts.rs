@@ -14,8 +14,8 @@ use muster_state::events::{Event, kind_name, severity_name};
 use muster_state::incidents::ReceiverSet;
 use muster_state::incidents::{Incident, IncidentUpdate};
 use muster_state::monitoring::sentences::event_sentence;
-use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State};
+use muster_text::format_seconds;
 use muster_types::component::Component;
 use serde_json::{Value, json};
 

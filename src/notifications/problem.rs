@@ -8,8 +8,8 @@ use muster_state::fleet::count_licensed_clusters;
 use muster_state::fleet::health::conditions;
 use muster_state::incidents::Incident;
 use muster_state::monitoring::sentences::{self, event_sentence, silent_sender_note};
-use muster_state::texts::format_seconds;
 use muster_state::{LogTime, State};
+use muster_text::format_seconds;
 use muster_types::component::Component;
 
 use crate::runbook::Runbook;

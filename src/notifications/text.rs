@@ -462,7 +462,7 @@ mod tests {
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"
             Muster reminder, 7 not acknowledged: [critical] unknown (3): payroll, a b, X…
-            [critical] cluster payroll is unknown: no heartbeat for 2h00m
+            [critical] cluster payroll is unknown: no heartbeat for 2h
             Incident 1 (critical) since 1970-01-01T00:10:00Z, last worked 1970-01-01T00:01:00Z
             Labels: region=eu, tier=production, team=data
             Address: grpc://pachd.example:30650

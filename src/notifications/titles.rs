@@ -17,6 +17,23 @@ use crate::summary::Summary;
 /// In a pattern, it stands for the name of a cluster, a replica or another object.
 const ANY_NAME: &str = "*";
 
+/// The banners of the console and the words of operators for symptoms that are no incident.
+const SYMPTOMS: [(&str, Runbook); 12] = [
+    ("Muster has no quorum", LOST_MAJORITY),
+    ("This replica has no quorum", LOST_MAJORITY),
+    ("No quorum", LOST_MAJORITY),
+    ("The leader has not responded in time", Runbook("MusterNoLeader")),
+    ("No connection to Muster, or to one of its replicas", Runbook("MusterReplicaDown")),
+    ("The restore is not confirmed", Runbook("End the quarantine")),
+    ("An upgrade is pending", Runbook("MusterVersionsMixed")),
+    ("No one is notified of these incidents", Runbook("MusterNotificationsFailing")),
+    ("Your session has ended", NO_LOGIN),
+    ("Cannot log in", NO_LOGIN),
+    ("Cannot sign in", NO_LOGIN),
+    ("Login fails", NO_LOGIN),
+];
+const NO_LOGIN: Runbook = Runbook("A user cannot sign in");
+
 /// The runbooks of the incidents that can have this title. Several causes may share a title.
 pub fn runbooks_of(title: &str) -> Vec<Runbook> {
     static PATTERNS: LazyLock<Vec<(String, Runbook)>> = LazyLock::new(|| {
@@ -39,8 +56,8 @@ pub fn runbooks_of(title: &str) -> Vec<Runbook> {
 
 /// All titles with their runbooks, for objects that have this `name`.
 pub fn all(name: &str) -> Vec<(String, Runbook)> {
-    // The console has its own headings for a group without a quorum, and for open outages.
-    let mut titles = vec![("Muster has no quorum".to_owned(), LOST_MAJORITY)];
+    let mut titles = Vec::from(SYMPTOMS.map(|(title, runbook)| (title.to_owned(), runbook)));
+    // The console has its own headings for open outages.
     for problem in Component::all().map(ProblemDescription::of_component) {
         titles.push((format!("{name}: {}", problem.title), problem.runbook));
         titles.push((format!("{name} is {}", problem.title), problem.runbook));
@@ -114,7 +131,7 @@ fn event(kind: Kind, subject: &str, current: &str) -> Event {
 }
 
 fn normalized(title: &str) -> String {
-    title.trim_matches([' ', '"', '“', '”', '.', '?', '!']).to_lowercase()
+    title.trim_matches([' ', '"', '“', '”', '.', ',', '?', '!']).to_lowercase()
 }
 
 /// A title has at most two names.
@@ -145,6 +162,48 @@ mod tests {
             let hits = muster_manual::search(&query, &runbooks);
             let first = hits.iter().take(expected.len()).map(|hit| hit.section.heading.as_str());
             assert_eq!(first.collect::<BTreeSet<_>>(), expected, "{title}");
+        }
+    }
+
+    fn first_hits(query: &str) -> Vec<&'static str> {
+        muster_manual::load(muster_manual_files::FILES);
+        let runbooks: Vec<_> = runbooks_of(query).into_iter().map(Runbook::title).collect();
+        let hits = muster_manual::search(query, &runbooks).into_iter();
+        hits.take(3).map(|hit| hit.section.heading.as_str()).collect()
+    }
+
+    #[test]
+    fn every_alert_and_problem_is_found_by_its_name_and_by_its_words() {
+        let rules = include_str!("../../deploy/monitoring/alerts.rules.yml").lines();
+        let alerts = rules.filter_map(|line| line.trim().strip_prefix("- alert: "));
+        for name in alerts.chain(ProblemKind::ALL.iter().map(|kind| kind.label())) {
+            let spaced =
+                name.trim_start_matches("Muster").chars().flat_map(|letter| match letter {
+                    '_' => vec![' '],
+                    'A'..='Z' => vec![' ', letter],
+                    _ => vec![letter],
+                });
+            for query in [name.to_owned(), spaced.collect()] {
+                assert!(first_hits(&query).contains(&name), "{query}: {:?}", first_hits(&query));
+            }
+        }
+    }
+
+    #[test]
+    fn every_banner_of_the_console_has_a_runbook() {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../web/templates/console");
+        let mut banners = Vec::new();
+        for file in std::fs::read_dir(folder).unwrap() {
+            let template = std::fs::read_to_string(file.unwrap().path()).unwrap();
+            let lines = template.lines().filter(|line| line.contains("class=\"banner"));
+            let headlines =
+                lines.filter_map(|it| it.split_once("<strong>")?.1.split_once("</strong>"));
+            banners
+                .extend(headlines.map(|(text, _)| text.to_owned()).filter(|it| !it.contains("{{")));
+        }
+        assert!(banners.len() >= 5, "{banners:?}");
+        for banner in banners {
+            assert!(!runbooks_of(&banner).is_empty(), "{banner}");
         }
     }
 

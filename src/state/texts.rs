@@ -1,6 +1,6 @@
 //! The forms in which records store texts and durations.
 
-use std::time::Duration;
+use muster_text::format_seconds;
 
 use crate::level::{AppliedEntry, Feature};
 
@@ -16,38 +16,22 @@ pub(crate) fn sanitized(text: &str, bytes_max: usize) -> String {
     sanitized
 }
 
-/// A duration in a sentence, such as `1.5s`, `1h` or `2 days 4h`.
-pub fn duration_words(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let (large, small) = match seconds {
-        0..60 => {
-            let fraction = format!(".{:03}", duration.subsec_millis());
-            return format!("{seconds}{}s", fraction.trim_end_matches('0').trim_end_matches('.'));
-        }
-        60..3600 => (format!("{}m", seconds / 60), (seconds % 60, "s")),
-        3600..172_800 => (format!("{}h", seconds / 3600), (seconds % 3600 / 60, "m")),
-        _ => {
-            let (days, hours) = (seconds / 86_400, seconds % 86_400 / 3600);
-            return if hours == 0 {
-                format!("{days} days")
-            } else {
-                format!("{days} days {hours}h")
-            };
-        }
-    };
-    match small {
-        (0, _) => large,
-        (number, unit) => format!("{large}{number:02}{unit}"),
+/// A heartbeat interval in a stored text, which keeps its fraction, such as `1.5s`.
+pub(crate) fn interval_text(milliseconds: u64) -> String {
+    let (seconds, fraction) = (milliseconds / 1000, milliseconds % 1000);
+    if seconds >= 60 || fraction == 0 {
+        return format_seconds(seconds);
     }
+    format!("{seconds}.{}s", format!("{fraction:03}").trim_end_matches('0'))
 }
 
 impl AppliedEntry {
     /// A duration in a stored text.
     pub(crate) fn seconds_text(self, seconds: u64) -> String {
         if !self.has(Feature::PlainRecords) {
-            return format_seconds(seconds);
+            return seconds_with_zeros(seconds);
         }
-        duration_words(Duration::from_secs(seconds))
+        format_seconds(seconds)
     }
 
     /// The words of a stored text, or its `earlier` ones for the replay of older entries.
@@ -56,8 +40,8 @@ impl AppliedEntry {
     }
 }
 
-/// Formats a duration in its one or two largest units.
-pub fn format_seconds(seconds: u64) -> String {
+/// The format of durations in older stored texts, such as `1h00m`.
+pub(crate) fn seconds_with_zeros(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
@@ -70,10 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_in_sentences_have_no_zeros() {
-        let words = [1500, 300_000, 301_000, 3_600_000, 7_500_000, 172_800_000, 180_000_000]
-            .map(|milliseconds| duration_words(Duration::from_millis(milliseconds)));
-        assert_eq!(words, ["1.5s", "5m", "5m01s", "1h", "2h05m", "2 days", "2 days 2h"]);
+    fn an_interval_keeps_its_fraction() {
+        assert_eq!([500, 1500, 2000, 301_500].map(interval_text), ["0.5s", "1.5s", "2s", "5m01s"]);
     }
 
     #[test]

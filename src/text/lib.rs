@@ -25,4 +25,4 @@ pub use decode::{TextError, decode};
 pub use name::{file_name, is_content};
 pub use read::{TEXT_BYTES_MAX, read, read_from, read_line};
 pub use rfc3339::{format_time, parse_time};
-pub use short_duration::format_duration;
+pub use short_duration::{format_duration, format_seconds, rounded_seconds};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use muster_proto::v1::{ClusterDowntime, ClusterReport, ReportResponse};
+use muster_proto::v1::{Availability, ClusterDowntime, ClusterReport, ReportResponse};
 use muster_text::{csv, parse_time};
 use prost_types::{Duration, Timestamp};
 
@@ -84,11 +84,14 @@ fn measurement(cluster: &ClusterReport, until: Option<Timestamp>) -> Option<(u32
     let known = cluster.availability?;
     let ms = |duration| milliseconds(duration).unwrap_or_default();
     let span = covered_until(cluster, until)?.seconds.abs_diff(known.since?.seconds) * 1000;
-    // The unknown time consists of the unconfirmed downtime, and of Muster's outages.
-    let excused =
-        (ms(known.unknown_time) + ms(known.confirmed_downtime)).saturating_sub(ms(known.downtime));
-    let measured = span.saturating_sub(ms(known.planned_downtime) + excused);
+    let measured = span.saturating_sub(ms(known.planned_downtime) + excused_ms(&known));
     Some((known.up_ppm?, measured.max(1)))
+}
+
+/// The unknown time consists of the unconfirmed downtime, and of this time in Muster's outages.
+pub fn excused_ms(known: &Availability) -> u64 {
+    let ms = |duration| milliseconds(duration).unwrap_or_default();
+    (ms(known.unknown_time) + ms(known.confirmed_downtime)).saturating_sub(ms(known.downtime))
 }
 
 /// Says so if the report lacks deleted clusters.
@@ -119,6 +122,7 @@ pub fn csv_header() -> String {
         "planned_downtime_ms",
         "confirmed_downtime_ms",
         "unknown_ms",
+        "liveness",
     ])
 }
 
@@ -147,7 +151,8 @@ fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
         ]
     });
     let figures = figures.unwrap_or_default();
-    csv::line(facts.into_iter().chain(figures.iter().map(String::as_str)))
+    let figures = figures.iter().map(String::as_str);
+    csv::line(facts.into_iter().chain(figures).chain([report_liveness(cluster)]))
 }
 
 #[cfg(test)]
@@ -184,7 +189,7 @@ mod tests {
         let at = |seconds| Some(Timestamp { seconds, nanos: 0 });
         let cluster = |up_ppm, planned, deleted_at| ClusterReport {
             deleted_at,
-            availability: Some(muster_proto::v1::Availability {
+            availability: Some(Availability {
                 since: at(0),
                 up_ppm: Some(up_ppm),
                 planned_downtime: Some(Duration { seconds: planned, nanos: 0 }),

@@ -9,7 +9,6 @@ use muster_proto::v1::{
 };
 use muster_state::fleet::OWN_ID;
 use muster_state::selector::{CLUSTER_ID, REGION, TIER};
-use muster_state::texts::duration_words;
 use prost_types::Timestamp;
 use serde::Serialize;
 
@@ -285,9 +284,9 @@ impl Cluster {
         remarks.join(", ")
     }
 
-    /// Such as `1h00m (learned)`.
+    /// Such as `1h (learned)`. It is a setting, so it has the format of files.
     pub fn interval_text(&self) -> Option<String> {
-        let interval = duration_words(self.interval?);
+        let interval = String::from(crate::configuration::Duration::new(self.interval?));
         Some(format!("{interval} ({})", source_name(self.interval_source)))
     }
 

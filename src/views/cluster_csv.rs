@@ -4,14 +4,14 @@ use muster_state::selector::REGION;
 use muster_text::csv;
 
 use crate::cluster::{Cluster, Flag};
-use crate::fleet::{rfc3339, source_name, state_name};
+use crate::fleet::{liveness_name, rfc3339, source_name, state_name};
 
 type Column = (&'static str, fn(&Cluster) -> String);
 
 /// Lists the keys of the region and of the labels whose values come only from the agent.
 pub const REPORTED_COLUMN: &str = "from_agent_ignored_by_policies";
 
-const COLUMNS: [Column; 20] = [
+const COLUMNS: [Column; 21] = [
     ("id", |it| it.id.clone()),
     ("state", |it| state_name(it.state).to_owned()),
     ("state_since", |it| rfc3339(it.state_since)),
@@ -32,6 +32,7 @@ const COLUMNS: [Column; 20] = [
     ("reason", reason),
     ("managed", |it| it.managed.to_string()),
     (REPORTED_COLUMN, reported_keys),
+    ("liveness", |it| liveness_name(it.liveness).to_owned()),
 ];
 
 pub fn column_names() -> [&'static str; COLUMNS.len()] {

@@ -29,7 +29,7 @@ pub struct Condition {
     pub start: Option<(&'static str, Timestamp)>,
     /// What is known about the cause; empty for a cluster that is up.
     pub cause: String,
-    /// Such as `silenced for another 2h00m`.
+    /// Such as `silenced for another 2h`.
     pub silence: Option<String>,
     /// The advice and its runbook; `None` for a cluster that is up.
     pub next_step: Option<ProblemDescription>,

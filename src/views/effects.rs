@@ -21,11 +21,7 @@ pub struct EffectSum {
 
 impl EffectSum {
     pub fn add(&mut self, effect: Effect) {
-        let texts = [&effect.name, &effect.project, &effect.severity]
-            .into_iter()
-            .chain(&effect.roles)
-            .chain(&effect.principals);
-        let key = (effect.kind, texts.clone().cloned().collect());
+        let key = key_of(&effect);
         let has_room = self.bytes < BYTES_MAX;
         if let Some(sum) = self.effects.get_mut(&key) {
             sum.clusters += effect.clusters;
@@ -36,11 +32,31 @@ impl EffectSum {
                 sum.ids.push(id);
             }
         } else if has_room {
-            self.bytes += texts.chain(&effect.ids).map(String::len).sum::<usize>();
+            self.bytes += key.1.iter().chain(&effect.ids).map(String::len).sum::<usize>();
             self.effects.insert(key, effect);
         } else {
             self.is_incomplete = true;
         }
+    }
+
+    /// `kept` has the clusters that a silence or a receiver already covers, as if it began to.
+    pub fn into_effects_beside(mut self, kept: &EffectSum) -> Effects {
+        for effect in self.effects.values_mut() {
+            let kind = match effect.kind() {
+                EffectKind::MaintenanceBegins | EffectKind::MaintenanceEnds => {
+                    EffectKind::MaintenanceBegins
+                }
+                EffectKind::RoutingBegins | EffectKind::RoutingEnds => EffectKind::RoutingBegins,
+                _ => continue,
+            };
+            let wanted =
+                Effect { kind: kind.into(), name: effect.name.clone(), ..Effect::default() };
+            if let Some(rest) = kept.effects.get(&key_of(&wanted)) {
+                effect.kept = rest.clusters;
+                effect.kept_ids.clone_from(&rest.ids);
+            }
+        }
+        self.into_effects()
     }
 
     pub fn into_effects(self) -> Effects {
@@ -52,6 +68,11 @@ impl EffectSum {
     }
 }
 
+fn key_of(effect: &Effect) -> (i32, Vec<String>) {
+    let texts = [&effect.name, &effect.project, &effect.severity].into_iter();
+    (effect.kind, texts.chain(&effect.roles).chain(&effect.principals).cloned().collect())
+}
+
 /// Splits effects into what must stay the same until their confirmation, and the numbers of incidents
 /// that are too many to name. Those change all the time in a large fleet.
 pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
@@ -59,6 +80,7 @@ pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
         Effects { warnings: Vec::new(), warning_details: Vec::new(), ..effects.clone() };
     let mut numbers = Vec::new();
     for effect in &mut stable.effects {
+        (effect.kept, effect.kept_ids) = (0, Vec::new());
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
             && u64::try_from(effect.ids.len()) != Ok(effect.clusters)
         {
@@ -130,6 +152,16 @@ fn line(effect: &Effect) -> String {
         EffectKind::Unspecified => format!("{name} affects"),
     };
     let clusters = clusters_text(effect.clusters, &effect.ids, 0);
+    if effect.kept > 0 {
+        let kept = clusters_text(effect.kept, &effect.kept_ids, 0);
+        return match effect.kind() {
+            EffectKind::MaintenanceBegins | EffectKind::RoutingBegins => {
+                let total = effect.clusters + effect.kept;
+                format!("{what} {total} clusters. It gains {clusters}. It keeps {kept}")
+            }
+            _ => format!("{what} {clusters}. It keeps {kept}"),
+        };
+    }
     match effect.unmanaged {
         0 => format!("{what} {clusters}"),
         unmanaged => format!("{what} {clusters} ({unmanaged} not managed, where it has no effect)"),

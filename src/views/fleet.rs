@@ -65,7 +65,7 @@ pub fn source_name(source: IntervalSource) -> &'static str {
     }
 }
 
-pub const EVENT_CSV_COLUMNS: [&str; 13] = [
+pub const EVENT_CSV_COLUMNS: [&str; 14] = [
     "id",
     "time",
     "type",
@@ -79,6 +79,7 @@ pub const EVENT_CSV_COLUMNS: [&str; 13] = [
     "suppressed",
     "count",
     "message",
+    "incident",
 ];
 
 pub fn event_csv_line(event: &FleetEvent) -> String {
@@ -96,6 +97,7 @@ pub fn event_csv_line(event: &FleetEvent) -> String {
         &event.suppressed,
         &event.count.to_string(),
         &event.message,
+        &if event.incident > 0 { event.incident.to_string() } else { String::new() },
     ])
 }
 

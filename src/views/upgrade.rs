@@ -69,7 +69,7 @@ impl PendingUpgrade {
                  is healthy afterwards; {FINALIZE_COMMAND} does that now"
             )
         } else {
-            "the time until it is finalized starts when all voters run the new release".to_owned()
+            "it waits until all voters respond with the new release, and a waiting time that has begun keeps running".to_owned()
         };
         if self.obstacles.is_empty() {
             return format!("not finalized ({levels}); {next_step}");

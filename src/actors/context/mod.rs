@@ -84,6 +84,16 @@ impl ServerContext {
         LogTime::from_micros(self.replica.time().0)
     }
 
+    /// The instant for which a state of this `age` is shown. Without a quorum no heartbeat is
+    /// stored, so at any later time every cluster would seem to be silent.
+    pub fn time_of(
+        &self,
+        state: &muster_state::State,
+        age: Option<Duration>,
+    ) -> LogTime {
+        state.time().max(self.now() - age.unwrap_or_default())
+    }
+
     pub fn delays(&self) -> Delays {
         Delays::new(*self.heartbeat_grace.borrow())
             .with_connector_checks(self.config.connector_check_interval)

@@ -9,6 +9,7 @@ use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
 use muster_notifications::problem::{ProblemDescription, failed_component};
 use muster_notifications::summary::{About, Summary};
+use muster_proto::v1::EarlierAcknowledgement;
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
     DescribeIncidentResponse, FleetIncident, IncidentAcknowledgement, IncidentCount,
@@ -54,7 +55,7 @@ impl incident_server::Incident for IncidentService {
         let request = request.into_inner();
         let min_severity = min_severity(&request.min_severity)?;
 
-        let now = state.time().max(self.server.now());
+        let now = self.server.time_of(&state, age);
         let links = self.server.notifications.links(&state);
         let response = self.admission.search(&call, move |search| {
             let stored = if request.all { Some(state.incidents().iter()) } else { None };
@@ -76,7 +77,7 @@ impl incident_server::Incident for IncidentService {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let incident = find(&state, request.get_ref().id)?;
-        let now = state.time().max(self.server.now());
+        let now = self.server.time_of(&state, age);
         let cluster =
             if incident.is_about_cluster() { state.fleet().get(&incident.subject) } else { None };
         let response = DescribeIncidentResponse {
@@ -100,7 +101,7 @@ impl incident_server::Incident for IncidentService {
         request: Request<AcknowledgeIncidentsRequest>,
     ) -> Result<Response<AcknowledgeIncidentsResponse>, Status> {
         let (_permit, mut call) = self.admission.admit(&request)?;
-        let (state, _) = self.admission.current_state(&call).await?;
+        let (state, caller) = self.admission.current_state(&call).await?;
         if let Some(response) = repetition::first_response(&mut call, &state, request.get_ref()) {
             return Ok(Response::new(response));
         }
@@ -117,8 +118,15 @@ impl incident_server::Incident for IncidentService {
                 )));
             }
         }
-        self.server.monitor.send(call, AcknowledgeIncidents { ids, note }).await?;
-        Ok(Response::new(AcknowledgeIncidentsResponse {}))
+        self.server.monitor.send(call, AcknowledgeIncidents { ids: ids.clone(), note }).await?;
+
+        // Only the state after the command shows whether a colleague was first.
+        let state = self.server.reader.local();
+        let earlier = ids.into_iter().filter_map(|id| {
+            let principal = state.incidents().get(id)?.acknowledgement()?.principal.clone()?;
+            (principal != caller.name()).then_some(EarlierAcknowledgement { id, principal })
+        });
+        Ok(Response::new(AcknowledgeIncidentsResponse { earlier: earlier.collect() }))
     }
 }
 

@@ -407,8 +407,18 @@ impl Server {
 
 /// Prints the age of a stale response, and the warnings of the server.
 fn print_notices(metadata: &MetadataMap) {
-    if let Some(age) = metadata.get(STALENESS_KEY).and_then(|age| age.to_str().ok()) {
-        output::write_stderr_line(&format!("this response may be {age} old"));
+    // A command that makes several requests says it once.
+    static AGE: std::sync::Once = std::sync::Once::new();
+    let age = metadata.get(STALENESS_KEY).and_then(|age| age.to_str().ok());
+    if let Some(age) = age.and_then(|age| muster_text::go_duration::parse(age).ok()) {
+        let known_at = std::time::SystemTime::now().checked_sub(age).map(Into::into);
+        AGE.call_once(|| {
+            output::write_stderr_line(&format!(
+                "this response may be {} old: it shows the last known state, of {}",
+                muster_text::format_duration(muster_system::saturating_cast(age.as_millis())),
+                crate::format::relative_time::whole_seconds(known_at.as_ref()),
+            ));
+        });
     }
     for warning in metadata.get_all_bin(WARNINGS) {
         if let Ok(warning) = warning.to_bytes() {

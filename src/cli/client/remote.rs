@@ -78,10 +78,17 @@ pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     let text = muster_text::read(path).map_err(|error| {
         Failure::new(format!("cannot read the token in {name}")).caused_by(&error)
     })?;
-    match text.trim() {
+    // This is how `get-robot-token` prints a token without `--quiet`.
+    match text.trim().trim_start_matches("Token: ") {
         "" => Err(Failure::new(format!("{name} contains no token"))),
         token => Ok(token.to_owned()),
     }
+}
+
+/// As in Pachyderm, an expired token has the code `Internal`.
+pub(crate) fn needs_login(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated
+        || status.message() == muster_replica::status::TOKEN_EXPIRED
 }
 
 pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure {
@@ -102,7 +109,7 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
             failure.hint(super::dial::PROXY_HINT).no_response()
         }
         Code::Unavailable => failure.hint("check muster status, then retry"),
-        Code::Unauthenticated => {
+        _ if needs_login(status) => {
             failure.hint(format!("run muster login {}, or use --token-file", server.address))
         }
         _ => with_next_step(failure, status),

@@ -253,11 +253,11 @@ mod tests {
         };
         expect![[r#"
             id:                payroll
-            liveness:          silenced for another 2h00m
+            liveness:          silenced for another 2h
             last heartbeat:    2021-05-21T18:19:00Z (1h21m ago)
             interval:          1h (learned)
             remarks:           -
-            silenced:          until 2021-05-21T21:40:00Z (in 2h00m), as maintenance
+            silenced:          until 2021-05-21T21:40:00Z (in 2h), as maintenance
             region:            eu
             tier:              production
             labels:            env=prod,team=data
@@ -268,14 +268,14 @@ mod tests {
             version:           2.11.6
             auth:              off
             client id:         -
-            registered:        2021-05-20T18:40:00Z (1d ago)
+            registered:        2021-05-20T18:40:00Z (25h ago)
             managed:           no
 
             probes: not checked: no agent has reported any
 
-            EXPECTED OR RECEIVED  AGE         HEARTBEAT
-            2021-05-21T19:19:00Z  21m00s ago  missed
-            2021-05-21T18:19:00Z  1h21m ago   received
+            EXPECTED OR RECEIVED  AGE        HEARTBEAT
+            2021-05-21T19:19:00Z  21m ago    missed
+            2021-05-21T18:19:00Z  1h21m ago  received
 
             TIME                  TYPE            NOTIFICATION  EVENT
             2021-05-21T19:34:00Z  ClusterUnknown  -             cluster payroll is unknown: one heartbeat is missing

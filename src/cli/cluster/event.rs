@@ -16,11 +16,7 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
     let mut table = Table::of(events)
         .column("TIME", |it| whole_seconds(it.time.as_ref()))
         .column("TYPE", |it| &it.r#type)
-        .column("NOTIFICATION", |it| match it.suppressed.as_str() {
-            reason if reason.is_empty() || !it.severity.is_empty() => it.severity.clone(),
-            "muted" | "maintenance" => "no: silenced".to_owned(),
-            reason => format!("no: {reason}"),
-        });
+        .column("NOTIFICATION", |it| notification(it));
     if format == FleetFormat::Wide {
         table = table
             .column("ID", |it| &it.id)
@@ -29,6 +25,17 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
             .column("PRINCIPAL", |it| &it.principal);
     }
     table.column("EVENT", |it| &it.message)
+}
+
+fn notification(event: &FleetEvent) -> String {
+    match event.suppressed.as_str() {
+        _ if !event.severity.is_empty() && event.incident > 0 => {
+            format!("{}, incident {}", event.severity, event.incident)
+        }
+        reason if reason.is_empty() || !event.severity.is_empty() => event.severity.clone(),
+        "muted" | "maintenance" => "no: silenced".to_owned(),
+        reason => format!("no: {reason}"),
+    }
 }
 
 #[derive(Serialize)]

@@ -147,13 +147,14 @@ fn random_part(delay: Duration) -> Duration {
 
 /// Whether the request can succeed later or at another replica.
 fn is_temporary(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::Unavailable
-            | Code::Unknown
-            | Code::Internal
-            | Code::Cancelled
-            | Code::DeadlineExceeded
-            | Code::ResourceExhausted
-    )
+    !crate::client::remote::needs_login(status)
+        && matches!(
+            status.code(),
+            Code::Unavailable
+                | Code::Unknown
+                | Code::Internal
+                | Code::Cancelled
+                | Code::DeadlineExceeded
+                | Code::ResourceExhausted
+        )
 }

@@ -242,22 +242,22 @@ mod tests {
         check(
             FleetFormat::Table,
             expect![[r#"
-                ID       STATE    LAST BEAT   REGION  VERSION  TIER        REASON
-                lab      unknown  6h04m ago   -       2.11.6   -           unknown: no heartbeat
-                payroll  unknown  1h21m ago   eu      2.11.6   production  unknown: no heartbeat, silenced for another 2h00m
-                web      up       10m00s ago  -       2.11.6   -           -
-                =new     unknown  -           -       -        -           unknown: no heartbeat since the registration
+                ID       STATE    LAST BEAT  REGION  VERSION  TIER        REASON
+                lab      unknown  6h04m ago  -       2.11.6   -           unknown: no heartbeat
+                payroll  unknown  1h21m ago  eu      2.11.6   production  unknown: no heartbeat, silenced for another 2h
+                web      up       10m ago    -       2.11.6   -           -
+                =new     unknown  -          -       -        -           unknown: no heartbeat since the registration
                 4 of 7 clusters
             "#]],
         );
         check(
             FleetFormat::Wide,
             expect![[r#"
-                ID       STATE    LAST BEAT   REGION  VERSION  TIER        LABELS              INTERVAL      SILENCE        AUTH  MANAGED  ADDRESS               REASON
-                lab      unknown  6h04m ago   -       2.11.6   -           -                   1h (default)  -              off   no       grpc://lab:30650      unknown: no heartbeat
-                payroll  unknown  1h21m ago   eu      2.11.6   production  env=prod,team=data  1h (learned)  ends in 2h00m  off   no       grpc://payroll:30650  unknown: no heartbeat, silenced for another 2h00m
-                web      up       10m00s ago  -       2.11.6   -           -                   1h (default)  -              off   no       grpc://web:30650      -
-                =new     unknown  -           -       -        -           -                   -             -              off   no       -                     unknown: no heartbeat since the registration
+                ID       STATE    LAST BEAT  REGION  VERSION  TIER        LABELS              INTERVAL      SILENCE     AUTH  MANAGED  ADDRESS               REASON
+                lab      unknown  6h04m ago  -       2.11.6   -           -                   1h (default)  -           off   no       grpc://lab:30650      unknown: no heartbeat
+                payroll  unknown  1h21m ago  eu      2.11.6   production  env=prod,team=data  1h (learned)  ends in 2h  off   no       grpc://payroll:30650  unknown: no heartbeat, silenced for another 2h
+                web      up       10m ago    -       2.11.6   -           -                   1h (default)  -           off   no       grpc://web:30650      -
+                =new     unknown  -          -       -        -           -                   -             -           off   no       -                     unknown: no heartbeat since the registration
                 4 of 7 clusters
             "#]],
         );
@@ -413,11 +413,11 @@ mod tests {
         check(
             FleetFormat::Csv,
             expect![[r#"
-                id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason,managed,from_agent_ignored_by_policies
-                lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing,false,
-                payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance",false,
-                web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,,false,
-                '=new,,,0,,,,,,,,false,,,default,,false,,false,
+                id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason,managed,from_agent_ignored_by_policies,liveness
+                lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing,false,,unknown
+                payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance",false,,unknown
+                web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,,false,,up
+                '=new,,,0,,,,,,,,false,,,default,,false,,false,,unknown
             "#]],
         );
     }

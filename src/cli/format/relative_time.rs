@@ -43,9 +43,9 @@ mod tests {
         let at = |seconds, nanos| Timestamp { seconds, nanos };
         let now = at(1_000, 500_000_000);
         assert_eq!(ago(Some(&at(995, 0)), Some(&now)), "5s ago");
-        assert_eq!(ago(Some(&at(2_000, 0)), Some(&now)), "0ms ago", "a clock was set back");
+        assert_eq!(ago(Some(&at(2_000, 0)), Some(&now)), "0s ago", "a clock was set back");
         assert_eq!(ago(None, Some(&now)), "-");
-        assert_eq!(in_future(Some(&at(4_601, 0)), Some(&now)), "in 1h00m");
+        assert_eq!(in_future(Some(&at(4_601, 0)), Some(&now)), "in 1h");
         assert_eq!(in_future(Some(&at(995, 0)), Some(&now)), "now");
         assert_eq!(
             milliseconds_between(&at(i64::MIN, 0), &at(i64::MAX, 0)),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use muster_base::net::error_reason::ErrorReason;
+use muster_proto::v1::AcknowledgeIncidentsResponse;
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, ListIncidentsRequest,
     ListIncidentsResponse,
@@ -152,25 +153,41 @@ impl Acknowledge {
         let note = self.note.unwrap_or_default();
         let request = AcknowledgeIncidentsRequest { ids: ids.clone(), note };
         let response = server.call(server.incident().acknowledge(request)).await;
-        if let Err(status) = response {
+        let response = response.map_err(|status| {
             let failure = failure(&server, "cannot acknowledge incidents of", &status);
             let is_resolved = ErrorReason::of(&status) == Some(ErrorReason::IncidentResolved);
-            return Err(match ids.as_slice() {
+            match ids.as_slice() {
                 [id] if is_resolved => failure
                     .cause("an incident is resolved when the cluster recovers, or when you silence the cluster")
                     .hint(format!("muster incident describe {id}")),
                 _ => failure,
-            });
-        }
+            }
+        })?;
 
         self.remote.output.print(
-            || match ids.as_slice() {
-                [id] => format!("acknowledged incident {id}\n"),
-                ids => format!("acknowledged {} incidents\n", ids.len()),
+            || {
+                let lines = acknowledgement_lines(&ids, &response);
+                output::lines(
+                    lines.iter().map(|line| muster_text::escape::escape_line(line).to_string()),
+                )
             },
             || AcknowledgedJson { acknowledged: &ids },
         )
     }
+}
+
+/// What an acknowledgement of these incidents has done, one sentence for each outcome.
+fn acknowledgement_lines(ids: &[u64], response: &AcknowledgeIncidentsResponse) -> Vec<String> {
+    let is_own = |id: &&u64| response.earlier.iter().all(|it| it.id != **id);
+    let own = match ids.iter().filter(is_own).collect::<Vec<_>>().as_slice() {
+        [] => None,
+        [id] => Some(format!("acknowledged incident {id}")),
+        several => Some(format!("acknowledged {} incidents", several.len())),
+    };
+    let earlier = response.earlier.iter();
+    let earlier = earlier
+        .map(|it| format!("incident {} was already acknowledged by {}", it.id, it.principal));
+    own.into_iter().chain(earlier).collect()
 }
 
 fn check_count(incidents: usize) -> Result<(), Failure> {

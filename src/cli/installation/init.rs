@@ -304,7 +304,8 @@ impl Init {
 
         lines.extend(start);
         lines.push(format!(
-            "\nRegister the redirect URI {origin}/dex/callback at your identity provider, and run:"
+            "\nUnless your identity provider is an LDAP directory, register the redirect URI \
+             {origin}/dex/callback there. Then run:"
         ));
         lines.push("  muster status --wait 2m".to_owned());
         if self.connector.is_none() {

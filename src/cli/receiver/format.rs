@@ -319,10 +319,10 @@ mod tests {
             time: time(100),
         };
         expect![[r#"
-            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT           URL            CLUSTERS
-            alerts  alertmanager  info      -        0      0       -                     http://a:9093  -
-                                                                    timed out, 1m00s ago  http://b:9093
-            ops     webhook       info      -        2      1       ok, 5s ago            https://c/d    -
+            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT        URL            CLUSTERS
+            alerts  alertmanager  info      -        0      0       -                  http://a:9093  -
+                                                                    timed out, 1m ago  http://b:9093
+            ops     webhook       info      -        2      1       ok, 5s ago         https://c/d    -
 
             Failed deliveries:
             NAME  EVENT                       ATTEMPTS  NEXT    ERROR            MESSAGE

@@ -258,7 +258,7 @@ mod tests {
         expect![[r#"
             quarantine:       the restore is not confirmed
             restored from:    a snapshot
-            data from:        2021-05-21T17:57:36Z (42m00s ago); later changes are lost
+            data from:        2021-05-21T17:57:36Z (42m ago); later changes are lost
             since:            2021-05-21T18:37:36Z
             known clusters:   4 of 5 have sent a heartbeat since
             unknown clusters: 5

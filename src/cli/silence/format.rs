@@ -7,6 +7,7 @@ use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_system::saturating_cast;
 use muster_text::format_duration;
 use muster_views::fleet::silenced_text;
+use muster_views::silences::message::{log_time, next_starts_text};
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use prost_types::Timestamp;
@@ -60,8 +61,10 @@ impl Silences {
             let state = if silence.waiting { "planned" } else { "running" };
             let mut lines =
                 vec![("name", shown_name(silence).to_owned()), ("state", state.to_owned())];
-            lines
-                .extend(settings(silence, zone).into_iter().filter(|(_, value)| !value.is_empty()));
+            lines.extend(settings(silence, zone));
+            let now = log_time(self.summary.time.unwrap_or_default());
+            lines.push(("next starts", next_starts_text(silence, now)));
+            lines.retain(|(_, value)| !value.is_empty());
             properties(&lines)
         };
         self.entries.iter().map(describe).collect::<Vec<_>>().join("\n")
@@ -232,8 +235,8 @@ mod tests {
             7 of 7 clusters are silenced
 
             Planned:
-            NAME     CLUSTERS   NEXT START                       FOR     SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
-            nightly  region=eu  2021-05-22T00:00:00Z (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release  -       yes
+            NAME     CLUSTERS   NEXT START                       FOR  SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
+            nightly  region=eu  2021-05-22T00:00:00Z (in 4h20m)  30m  0 2 * * *  Europe/Berlin  new release  -       yes
         "#]]
         .assert_eq(&tables(&entries, &summary));
         let json = output::to_json(Silences { entries, summary }.json());

@@ -25,8 +25,7 @@ pub(crate) enum Session {
     ///
     /// You need no role to revoke your own sessions.
     ///
-    /// Tokens that clusters have issued to the user stay valid: `muster user lock` revokes them,
-    /// too. Exits with 1 if none of the IDs matches, and with 7 if `--user` has neither a session nor a token.
+    /// With `--user`, the agents of managed clusters also revoke the user's tokens there. Exits with 1 if none of the IDs matches, and with 7 if `--user` has neither a session nor a token.
     Revoke(Revoke),
 }
 

@@ -1,9 +1,10 @@
 //! The events as users see them. The log stores each stage of an outage, because the states and the
-//! notifications follow from them, but users get one event for its start and one for its end.
+//! notifications follow from them, but users get one event for its start and one for its end. The
+//! start tells what the later stages have notified.
 
 use std::sync::Arc;
 
-use muster_log::FleetEventKind as Kind;
+use muster_log::{FleetEventKind as Kind, Severity};
 
 use super::{Details, Event, EventLog, Outage, OutageStage, all_kinds, kind_name};
 use crate::fleet::health::status::Status;
@@ -38,8 +39,9 @@ impl EventLog {
             Details::Outage(outage) => {
                 let has_worked =
                     matches!(outage.previous, Some(Status::Healthy | Status::Recovering));
-                !has_worked
-                    && self.last_change(event).is_some_and(|it| it.details.outage().is_some())
+                let earlier = self.last_change(event).and_then(|it| it.details.outage());
+                // The first report of a failure is news, even if the cluster was unknown before.
+                !has_worked && earlier.is_some_and(|it| it.is_down() || !outage.is_down())
             }
             Details::Recovered { .. } => {
                 self.last_change(event).is_some_and(|it| it.kind() == Kind::ClusterRecovered)
@@ -48,18 +50,51 @@ impl EventLog {
         }
     }
 
+    /// The event with the severity and the incident that its outage has reached.
+    pub fn with_later_stages(&self, event: &Event) -> Event {
+        let mut whole = event.clone();
+        if event.details.outage().is_none() {
+            return whole;
+        }
+
+        let later = self.of_cluster(&event.subject).skip_while(|it| it.sequence <= event.sequence);
+        let changes = later.filter(|it| says_whether_it_works(it));
+        for stage in
+            changes.take_while(|it| it.details.outage().is_some() && self.repeats_outage(it))
+        {
+            whole.severity = whole.severity.max(stage.severity);
+            whole.incident = whole.incident.or(stage.incident);
+            whole.suppressed = stage.suppressed.or(whole.suppressed);
+        }
+        if whole.severity != event.severity {
+            whole.suppressed = None;
+        }
+        whole
+    }
+
+    /// Whether a later stage has notified, and the start of its outage is not after `position`. A
+    /// reader who continues from there does not get that start, so only the stage can tell of it.
+    pub fn notifies_for_earlier_start(&self, stage: &Event, position: u64) -> bool {
+        if stage.severity == Severity::None || stage.details.outage().is_none() {
+            return false;
+        }
+        let mut stages = std::iter::successors(Some(stage), |it| self.last_change(it));
+        stages.find(|it| !self.repeats_outage(it)).is_some_and(|start| start.sequence <= position)
+    }
+
     /// The last event before this one that says whether its cluster works.
     fn last_change(&self, event: &Event) -> Option<&Event> {
         let id: Arc<str> = Arc::from(event.subject.as_str());
         let earlier = self.by_cluster.range((Arc::clone(&id), 0)..(id, event.sequence));
         let mut events = earlier.rev().filter_map(|(_, sequence)| self.get(*sequence));
-        let found = events.find(|it| {
-            it.details.outage().is_some()
-                || matches!(
-                    it.kind(),
-                    Kind::ClusterRecovered | Kind::ClusterFirstHeartbeat | Kind::ClusterRegistered
-                )
-        });
-        found.map(Arc::as_ref)
+        events.find(|it| says_whether_it_works(it)).map(Arc::as_ref)
     }
+}
+
+fn says_whether_it_works(event: &Event) -> bool {
+    event.details.outage().is_some()
+        || matches!(
+            event.kind(),
+            Kind::ClusterRecovered | Kind::ClusterFirstHeartbeat | Kind::ClusterRegistered
+        )
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use muster_log::{Rejection, SetClusterAttributes};
 
@@ -10,7 +9,7 @@ use super::attributes::{Attributes, check_interval, check_labels, check_value};
 use super::{Cluster, Fleet};
 use crate::level::{AppliedEntry, Feature};
 use crate::names::{NoteRule, check_visible};
-use crate::texts::{duration_words, sanitized};
+use crate::texts::{interval_text, sanitized};
 use crate::time::{DurationExt as _, LogTime};
 use crate::{limits, rejection, selector};
 
@@ -104,7 +103,7 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, at: AppliedEntry) -
     match change.interval_ms {
         Some(0) => parts.push("learned interval".to_owned()),
         Some(milliseconds) if at.has(Feature::PlainRecords) => {
-            parts.push(format!("interval {}", duration_words(Duration::from_millis(milliseconds))));
+            parts.push(format!("interval {}", interval_text(milliseconds)));
         }
         Some(milliseconds) => parts.push(format!("interval {milliseconds}ms")),
         None => (),

@@ -15,7 +15,7 @@ use crate::events::{Details, Event};
 use crate::fleet::health::timeline::Outage;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
-use crate::texts::format_seconds;
+use crate::texts::seconds_with_zeros;
 use crate::time::LogTime;
 use crate::{State, limits, owner, selector};
 
@@ -102,7 +102,7 @@ impl ReplicatedCommand for DeclareOutage {
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let outage = self.outage.as_ref()?;
-        let ago = |time: LogTime| format_seconds((state.time - time).as_secs());
+        let ago = |time: LogTime| seconds_with_zeros((state.time - time).as_secs());
         Some(format!("from {} ago until {} ago", ago(outage.start()), ago(outage.end())))
     }
 

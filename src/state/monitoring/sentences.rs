@@ -2,6 +2,7 @@
 //! such as LOST appear only in fields for programs.
 
 use muster_log::{Downtime, DowntimeCause, FleetEventKind as Kind, Severity};
+use muster_text::format_seconds;
 use muster_types::component::Component;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use crate::events::{Certificate, Details, Event, Outage, OutageStage, kind_words
 use crate::fleet::Cluster;
 use crate::fleet::health::status::Status;
 use crate::level::Feature;
-use crate::texts::duration_words;
 use crate::time::{DurationExt as _, LogTime};
 pub use muster_types::component::LOCKED_OUT;
 
@@ -331,11 +331,11 @@ fn length(event: &Event) -> String {
         return "without an end".to_owned();
     }
     // Its end was computed a moment before it started.
-    format!("for {}", duration_words(Duration::from_secs(event.duration.started_seconds())))
+    format!("for {}", format_seconds(event.duration.started_seconds()))
 }
 
 fn whole_seconds(duration: Duration) -> String {
-    duration_words(Duration::from_secs(duration.as_secs()))
+    format_seconds(duration.as_secs())
 }
 
 fn missing(heartbeats: u64) -> String {

@@ -131,6 +131,21 @@ fn users_see_one_event_for_the_start_of_an_outage_and_one_for_its_end() {
 }
 
 #[test]
+fn the_start_of_an_outage_shows_what_it_has_notified() {
+    let replica = monitored(&format!("{PAYROLL}210 heartbeat a/s"), 215);
+    let events = replica.state.events();
+    let mut stages = events.of_cluster("a").filter(|it| it.details.outage().is_some());
+    let start = stages.next().unwrap();
+    let page = stages.last().unwrap();
+    assert_eq!((start.incident, page.severity), (None, muster_log::Severity::Critical));
+
+    let shown = events.with_later_stages(start);
+    assert_eq!((shown.severity, shown.incident), (page.severity, page.incident));
+    assert!(events.notifies_for_earlier_start(page, start.sequence));
+    assert!(!events.notifies_for_earlier_start(page, start.sequence - 1));
+}
+
+#[test]
 fn a_cluster_that_is_never_heard_is_an_incident() {
     let replica = monitored("1 add a x secret=s\n300 heartbeat a/s", 301);
     assert_eq!(timelines(&replica), ["a Critical: 196 ClusterSilent, 300 ClusterFirstHeartbeat"]);

@@ -28,7 +28,8 @@ const KEYWORDS: &[(&str, &[&str])] = &[
 ];
 
 /// Verbs that a noun lacks on purpose, and what to do instead.
-const INSTEAD: [(&str, &str, &str); 5] = [
+const INSTEAD: [(&str, &str, &str); 6] = [
+    ("license", "renew extend update upload install", "license activate"),
     ("access", "export report", "access list -o csv"),
     ("user", "delete remove rm", "user lock"),
     ("user", "create add invite", "policy create"),
@@ -110,6 +111,7 @@ mod tests {
             ("", "get", Some("clusters"), "cluster list"),
             ("", "enroll", None, "cluster enroll"),
             ("user", "grant", None, "policy create, access list"),
+            ("license", "renew", None, "license activate"),
             ("user", "remove", None, "user lock"),
             ("cluster", "lsit", None, "cluster list"),
             ("cluster", "delet", None, ""),

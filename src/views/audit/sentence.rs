@@ -2,10 +2,8 @@
 //! truncated. Whatever is not recognized appears unchanged. Only records from before feature level 13 need
 //! their roles read from that text.
 
-use std::time::Duration;
-
 use muster_proto::v1::AuditRecord;
-use muster_state::texts::duration_words;
+use muster_text::format_seconds;
 
 use super::actions::{action_of, method, past_tense};
 use crate::directory::TimeFormat;
@@ -116,8 +114,7 @@ fn listed(rpc: &str, resource: &str) -> Option<Predicate> {
 fn with_duration(change: &str) -> String {
     let replaced = change.split_once(" seconds").and_then(|(before, after)| {
         let (start, number) = before.rsplit_once(' ')?;
-        let duration = Duration::from_secs(number.parse().ok()?);
-        Some(format!("{start} {}{after}", duration_words(duration)))
+        Some(format!("{start} {}{after}", format_seconds(number.parse().ok()?)))
     });
     replaced.unwrap_or_else(|| change.to_owned())
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Duration(u64);
 
 impl Duration {
-    fn new(exact: std::time::Duration) -> Duration {
+    pub(crate) fn new(exact: std::time::Duration) -> Duration {
         Duration(saturating_cast::<u64>(exact.as_nanos().div_ceil(1_000_000)))
     }
 

@@ -13,7 +13,7 @@ use muster_proto::v1::{
 };
 use muster_replica::health::{ProblemKind, Scope};
 use muster_system::saturating_cast;
-use muster_text::format_duration;
+use muster_text::{format_duration, format_seconds, rounded_seconds};
 
 use self::findings::{notice, problem};
 pub use self::leader::confirmed_leader;
@@ -233,7 +233,7 @@ fn expiries(group: &GroupStatus) -> Vec<HealthFinding> {
                 let finding = problem(kind, format!("{subject} has expired: renew it"));
                 by_subject.insert(subject, finding);
             } else if *seconds_left <= notice_seconds {
-                let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
+                let left = format_seconds(rounded_seconds(seconds_left.unsigned_abs()));
                 let finding = notice(kind, format!("{subject} expires in {left}: renew it"));
                 by_subject.entry(subject).or_insert(finding);
             }
@@ -428,7 +428,7 @@ mod tests {
         assert_eq!(with("the license", 31 * day), (HealthLevel::Healthy, vec![], vec![]));
         let (health, problems, notices) = with("the license", 3 * day);
         assert_eq!((health, problems), (HealthLevel::Healthy, vec![]));
-        assert_eq!(notices, ["the license expires in 3d: renew it"]);
+        assert_eq!(notices, ["the license expires in 3 days: renew it"]);
         let (health, problems, _) = with("the peer certificate", 0);
         assert_eq!(health, HealthLevel::Degraded);
         assert_eq!(

@@ -174,12 +174,28 @@ fn upcoming_start(silence: &Silence, now: LogTime) -> Option<LogTime> {
     if is_stored { Some(silence.start()) } else { next_start(silence, now) }
 }
 
-/// The upcoming starts in RFC 3339, with the offset of the silence's time zone.
-pub fn next_starts(silence: &Silence, now: LogTime) -> Vec<String> {
+/// The next three starts of a schedule, or the one of a planned silence.
+pub fn upcoming_starts(silence: &Silence, now: LogTime) -> Vec<LogTime> {
     let starts = successors(upcoming_start(silence, now), |last| {
         start_after(silence.schedule()?, silence.time_zone(), *last, now)
     });
-    starts.take(NEXT_STARTS).filter_map(|start| local_text(silence, start)).collect()
+    starts.take(NEXT_STARTS).collect()
+}
+
+/// The upcoming starts in RFC 3339, with the offset of the silence's time zone.
+pub fn next_starts(silence: &Silence, now: LogTime) -> Vec<String> {
+    upcoming_starts(silence, now).into_iter().filter_map(|it| local_text(silence, it)).collect()
+}
+
+/// The upcoming starts for people, in the silence's time zone. Empty without a schedule.
+pub fn next_starts_text(message: &MaintenanceWindow, now: LogTime) -> String {
+    if message.schedule.is_empty() {
+        return String::new();
+    }
+    let zone = message.time_zone.parse::<Zone>().unwrap_or_default();
+    let starts = upcoming_starts(&from_message(message), now).into_iter();
+    let texts = starts.filter_map(|start| Some(zone.describe(start.to_proto()?.seconds)));
+    texts.collect::<Vec<_>>().join(", ")
 }
 
 fn local_text(silence: &Silence, time: LogTime) -> Option<String> {

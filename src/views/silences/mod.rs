@@ -5,8 +5,8 @@ pub mod message;
 use muster_proto::v1::MaintenanceWindow;
 use muster_state::LogTime;
 use muster_state::fleet::silence::Silence;
-use muster_state::texts::format_seconds;
 use muster_state::time::DurationExt as _;
+use muster_text::format_seconds;
 
 use crate::shell::quote;
 

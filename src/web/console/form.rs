@@ -231,6 +231,8 @@ impl<'a> Form<'a> {
     /// Adds hints about no-break spaces and about a changed plan to the error.
     fn set_error(&mut self, status: StatusCode, error: String) {
         let context = self.frame.context;
+        // The control that overrules such a refusal is among the folded fields.
+        self.is_unfolded |= error.contains("--force");
         self.error = error;
 
         let has_no_break_space =

@@ -1,10 +1,12 @@
 //! What `layout.html` shows around every page.
 
+use muster_text::format_seconds;
+
 use super::Outcome;
 use super::command::Command;
 use super::cookies::Cookie;
 use super::request_context::{RequestContext, own_page, redirect};
-use super::text::{Time, span};
+use super::text::Time;
 
 pub(super) struct Frame<'a> {
     pub(super) context: &'a RequestContext,
@@ -47,13 +49,16 @@ impl Frame<'_> {
         Time::exact(self.context.server.now().to_proto())
     }
 
-    /// How old the data is at most, if there is no quorum.
-    pub(super) fn age(&self) -> String {
-        let age = self.context.server.reader.max_age();
-        age.map_or_else(
-            || "of unknown age".to_owned(),
-            |age| format!("{} old", span(age.as_secs())),
+    /// When the state was last confirmed, if there is no quorum.
+    pub(super) fn known_at(&self) -> Time {
+        let RequestContext { server, state, .. } = self.context;
+        Time::exact(
+            server.reader.max_age().and_then(|age| server.time_of(state, Some(age)).to_proto()),
         )
+    }
+
+    pub(super) fn age(&self) -> String {
+        format_seconds(self.context.server.reader.max_age().unwrap_or_default().as_secs())
     }
 }
 

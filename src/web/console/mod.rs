@@ -39,7 +39,7 @@ use self::pages::management::{
 use self::pages::{
     access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
     events, identity, incidents, license, notifications, overview, receiver_form, receiver_pause,
-    replicas, silence_actions, silence_form, silence_schedule, silences,
+    replicas, sessions, silence_actions, silence_form, silence_schedule, silences, tokens,
 };
 use self::request_context::RequestContext;
 pub(super) use self::sign_in::{continue_login, repeat_login};
@@ -139,11 +139,14 @@ static ROUTES: &[Route] = routes! {
     Form "/locks/lock" => lock_actions::lock,
     Form "/locks/unlock" => lock_actions::unlock,
     Page "/identity" => identity::page,
-    Form "/identity/end-sessions" => identity::end_sessions,
+    Form "/identity/end-sessions" => sessions::end_all,
+    Page "/sessions" => sessions::own,
+    Form "/sessions/end" => sessions::end_one,
     Form "/identity/reset-totp" => identity::reset_totp,
     Page "/access" => access::page,
     Form "/access/roles" => access::set_roles,
-    Form "/access/revoke" => access::revoke,
+    Form "/access/revoke" => tokens::revoke_all,
+    Form "/access/revoke-token" => tokens::revoke_one,
     Page "/replicas" => replicas::page,
     Form "/replicas/transfer" => replicas::transfer,
     Form "/replicas/promote" => replicas::promote,
@@ -241,6 +244,9 @@ async fn handle(
     let context = RequestContext::new(server, &api, request, &body).await;
     let outcome = if route.kind != Kind::Public && context.needs_sign_in() {
         Ok(sign_in::demand(&context))
+    } else if route.path == "/sign-out" && context.needs_sign_in() && !context.has_form_token() {
+        // Another tab has signed out, and thereby replaced the token of this form.
+        Ok(request_context::redirect("/console/sign-in"))
     } else if context.request.method() == Method::POST && !context.has_form_token() {
         Ok(sign_in::repeated(&context).unwrap_or_else(|| problem::outdated_form(&context)))
     } else if route.kind == Kind::Public {

@@ -2,8 +2,9 @@
 
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange};
+use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange, SetSilenceRequest};
 use muster_views::effects::{are_close, to_confirm};
+use muster_views::silences::message::next_starts_text;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -30,6 +31,18 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
     is_new.then_some("The silence covers no further cluster: check the selector")
 }
 
+/// A new schedule is always confirmed, because only its times show whether it means what was intended.
+async fn next_starts_line(context: &RequestContext, step: &Step) -> Result<Option<String>, Status> {
+    let Step::SetSilence(request) = step else { return Ok(None) };
+    if request.schedule.is_none() && request.time_zone.is_none() {
+        return Ok(None);
+    }
+    let request = SetSilenceRequest { dry_run: true, ..request.clone() };
+    let result = context.fleet().set_silence(request).await?.into_inner();
+    let starts = result.current.first().map(|it| next_starts_text(it, context.server.now()));
+    Ok(starts.filter(|text| !text.is_empty()).map(|text| format!("The next starts are {text}")))
+}
+
 impl Plan {
     pub(super) async fn request(context: &RequestContext, step: Step) -> Result<Plan, Status> {
         let without_effects = warning_without_effects(&step);
@@ -39,6 +52,8 @@ impl Plan {
         } else {
             None
         };
+
+        let next_starts = next_starts_line(context, &step).await?;
 
         let request =
             PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
@@ -56,10 +71,14 @@ impl Plan {
                 effect.kind() != EffectKind::MaintenanceBegins || effect.name != name
             });
         }
-        let mut plan = Plan::of(response.effects.as_ref(), &[]);
+        let mut plan = Plan::of(
+            response.effects.as_ref(),
+            next_starts.as_deref().unwrap_or_default().as_bytes(),
+        );
         if plan.lines.is_empty() {
             plan.lines.extend(without_effects.map(str::to_owned));
         }
+        plan.lines.extend(next_starts);
         Ok(Plan { is_removal, role_change: response.role_changes.pop(), ..plan })
     }
 

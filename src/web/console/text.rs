@@ -6,7 +6,7 @@ use askama::filters::HtmlSafe;
 use muster_proto::v1::Liveness;
 use muster_state::auth::user_name::UserName;
 use muster_system::saturating_cast;
-use muster_text::format_duration;
+use muster_text::{format_seconds, rounded_seconds};
 use muster_types::component::Component;
 use muster_views::cluster::Cluster;
 use muster_views::fleet::rfc3339;
@@ -92,13 +92,17 @@ impl Time {
 }
 
 impl RequestContext {
-    /// Such as `5m ago` or `in 3h12m`, by the time of the group.
+    /// Such as `5m ago` or `in 3h12m`, by the time of the group. Without a quorum it is the exact
+    /// time, because a growing age would blame a cluster for heartbeats that Muster cannot store.
     pub(super) fn relative(&self, time: Option<Timestamp>) -> Time {
+        if !self.has_quorum {
+            return Time::exact(time);
+        }
         let ahead = time.map_or(0, |time| self.seconds_until(time));
         let text = match ahead {
             0 => "just now".to_owned(),
-            ..0 => format!("{} ago", span(ahead.unsigned_abs())),
-            1.. => format!("in {}", span(ahead.unsigned_abs())),
+            ..0 => format!("{} ago", format_seconds(rounded_seconds(ahead.unsigned_abs()))),
+            1.. => format!("in {}", format_seconds(rounded_seconds(ahead.unsigned_abs()))),
         };
         Time { text, ..Time::exact(time) }
     }
@@ -106,18 +110,6 @@ impl RequestContext {
     pub(super) fn seconds_until(&self, time: Timestamp) -> i64 {
         let now = self.server.now().to_proto().unwrap_or_default();
         time.seconds.saturating_sub(now.seconds)
-    }
-}
-
-/// Such as `5s`, `12m`, `3h12m`, `47h` or `2 days`.
-pub(super) fn span(seconds: u64) -> String {
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3600 => format!("{}m", seconds / 60),
-        3600..86_400 => format_duration(seconds * 1000).replace("h00m", "h"),
-        // Whole days would hide up to half of such a span.
-        86_400..259_200 if seconds % 86_400 >= 3600 => format!("{}h", seconds / 3600),
-        _ => count(seconds / 86_400, "day"),
     }
 }
 
@@ -227,14 +219,6 @@ mod tests {
     #[test]
     fn sentences_keep_the_names_of_users() {
         assert_eq!(["user:a locked", "users"].map(sentence), ["user:a locked.", "Users."]);
-    }
-
-    #[test]
-    fn a_span_of_a_few_days_keeps_its_hours() {
-        assert_eq!(
-            [24, 47, 48, 95].map(|hours| span(hours * 3600)),
-            ["1 day", "47h", "2 days", "3 days"]
-        );
     }
 
     #[test]

@@ -178,7 +178,10 @@ fn status_text(replica: &Replica) -> String {
     let problems = info.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     let age = match info.leader_age {
         None => "never".to_owned(),
-        Some(age) => format!("{} ms ago", age.as_millis()),
+        Some(age) => format!(
+            "{} ago",
+            muster_text::format_duration(muster_system::saturating_cast(age.as_millis()))
+        ),
     };
     format!(
         "live: {}\nready: {}\nproblems: {}\nquarantined: {}\nrole: {:?}\nleader: {}\n\

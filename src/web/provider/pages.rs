@@ -252,7 +252,7 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             Message::new(
                 StatusCode::FORBIDDEN,
                 "Your account is locked",
-                "An administrator has locked your account on this server.",
+                "An administrator or your company's directory has locked your account on this server.",
                 ADMIN,
             )
         }

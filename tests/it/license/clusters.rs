@@ -71,7 +71,7 @@ async fn license_expiry_is_reported_in_advance() {
     let now = client.status().await.unwrap().applied_time.unwrap().seconds;
     let in_ten_days = now + 10 * 24 * 60 * 60 + 600;
     client.activate_until(&code(), Some(in_ten_days)).await.unwrap();
-    assert_eq!(wait_health("notices", "the license expires in 10d: renew it"), "healthy");
+    assert_eq!(wait_health("notices", "the license expires in 10 days: renew it"), "healthy");
     client.activate_until(&code(), Some(now - 1)).await.unwrap();
     assert_eq!(wait_health("problems", "the license has expired: renew it"), "degraded");
 }

@@ -15,6 +15,7 @@ import { layoutScenarios } from './layout.mjs';
 import { liveScenarios } from './live.mjs';
 import { managementScenarios } from './management.mjs';
 import { onCallScenarios } from './on-call.mjs';
+import { oneStoryScenarios } from './one-story.mjs';
 import { repeatScenarios } from './repeats.mjs';
 import { sessionScenarios } from './sessions.mjs';
 import { Site } from './site.mjs';
@@ -44,6 +45,7 @@ await runScenarios({
   ...commandScenarios,
   ...repeatScenarios(site),
   ...layoutScenarios(site, pictures),
+  ...oneStoryScenarios(site, pictures),
   ...liveScenarios(site),
   // The last of them turns auth off.
   ...guardScenarios(site),

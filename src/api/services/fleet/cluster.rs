@@ -9,6 +9,7 @@ use muster_state::events::severity_name;
 use muster_state::fleet::Cluster;
 use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
+use muster_state::fleet::health::timeline::Liveness;
 use muster_state::fleet::tiers::{is_production, loss_severity};
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
@@ -55,7 +56,7 @@ pub(crate) fn fleet_cluster(
     let by_planned = planned.map(|it| (it.lasts_until(), &it.name, &it.reason));
     let maintained = by_planned.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
-    let liveness = evaluator.liveness(cluster, now);
+    let liveness = cluster.health.timeline().liveness();
     FleetCluster {
         liveness: liveness_message(cluster, liveness).into(),
         outage_start: state.evaluator().outage_start(cluster).and_then(LogTime::to_proto),
@@ -119,7 +120,8 @@ fn outage_incident(state: &State, id: &str) -> Option<OutageIncident> {
 
 fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
     let Some(report) = &cluster.report else { return Vec::new() };
-    let is_outdated = state.evaluator().is_absent(cluster, now);
+    let is_up = cluster.health.timeline().liveness() == Liveness::Up;
+    let is_outdated = !is_up && state.evaluator().is_absent(cluster, now);
 
     let mut results = Vec::new();
     for muster_log::ProbeResult { name, outcome, detail } in report.probes.iter().cloned() {
@@ -193,7 +195,10 @@ pub(super) fn describe(
         outage_severity: severity_name(loss_severity(cluster.tier())).to_owned(),
         outage_receivers: coverage::receivers_of(state, id, cluster),
         heartbeats: heartbeats.collect(),
-        events: events.take(EVENTS_MAX).map(|event| event_message(event)).collect(),
+        events: events
+            .take(EVENTS_MAX)
+            .map(|it| event_message(&state.events().with_later_stages(it)))
+            .collect(),
         time: now.to_proto(),
     })
 }

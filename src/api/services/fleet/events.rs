@@ -72,7 +72,8 @@ impl EventFilter {
         })
     }
 
-    fn matches(&self, events: &EventLog, event: &Event) -> bool {
+    /// `known` is the number of the last event that the client has, or does not want.
+    fn matches(&self, events: &EventLog, event: &Event, known: u64) -> bool {
         // Muster's own registration is no cluster of the fleet.
         let is_selected = if self.cluster.is_empty() {
             event.cluster() != Some(OWN_ID)
@@ -82,7 +83,7 @@ impl EventFilter {
         is_selected
             && event.sequence < self.before
             && (self.types.is_empty() || self.types.contains(&event.type_name().to_lowercase()))
-            && !events.repeats_outage(event)
+            && (!events.repeats_outage(event) || events.notifies_for_earlier_start(event, known))
     }
 }
 
@@ -106,12 +107,14 @@ pub(super) async fn send(
     let mut position = None;
     loop {
         let events = state.events();
+        let known = position.unwrap_or_else(|| requested_position(events, &filter));
         while position.is_none_or(|position| position < events.last()) {
             let events = events.clone();
             let filter = Arc::clone(&filter);
             let next = sender.search(move |search| {
-                let start = position.unwrap_or_else(|| first_position(search, &events, &filter));
-                next_message(search, &events, start, &filter)
+                let start =
+                    position.unwrap_or_else(|| first_position(search, &events, known, &filter));
+                next_message(search, &events, start, known, &filter)
             });
             let (message, end) = next.await?;
             position = Some(end);
@@ -125,17 +128,25 @@ pub(super) async fn send(
     }
 }
 
-/// The number of the event before the first requested one.
-fn first_position(search: &Search, events: &EventLog, filter: &EventFilter) -> u64 {
+/// The number of the last event that `after_id` or `since` excludes.
+fn requested_position(events: &EventLog, filter: &EventFilter) -> u64 {
     let position = filter.after.map_or(0, |(time, sequence)| {
         let is_known =
             events.get(sequence).is_none_or(|event| event.time.as_micros() / 1000 == time);
         // After a restore of an older state, the numbers are of other events.
         if is_known && sequence <= events.last() { sequence } else { position_at(events, time) }
     });
-    let position = position.max(position_before(events, filter.since));
-    let matching =
-        search.scan(events.after(position).rev()).filter(|event| filter.matches(events, event));
+    if filter.since == LogTime::NEVER {
+        return position;
+    }
+    position.max(position_before(events, filter.since))
+}
+
+/// The number of the event before the first one that is sent.
+fn first_position(search: &Search, events: &EventLog, position: u64, filter: &EventFilter) -> u64 {
+    let matching = search
+        .scan(events.after(position).rev())
+        .filter(|event| filter.matches(events, event, position));
     matching.take(filter.last).last().map_or(position, |first| first.sequence - 1)
 }
 
@@ -157,14 +168,15 @@ fn next_message(
     search: &Search,
     events: &EventLog,
     position: u64,
+    known: u64,
     filter: &EventFilter,
 ) -> (EventsResponse, u64) {
     let mut found = Vec::new();
     let mut last = None;
     for event in search.scan(events.after(position)) {
         last = Some(event);
-        if filter.matches(events, event) {
-            found.push(event_message(event));
+        if filter.matches(events, event, known) {
+            found.push(event_message(&events.with_later_stages(event)));
         }
         if found.len() >= MESSAGE_EVENTS_MAX {
             break;

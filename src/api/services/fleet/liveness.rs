@@ -23,7 +23,8 @@ pub(crate) fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liv
     }
 }
 
-/// The liveness as of the leader's last evaluation, which a search of a million clusters can afford.
+/// The liveness as of the leader's last evaluation. Counts, filters and rows all use it, so they agree,
+/// and it stays as it is while there is no leader.
 pub(super) fn evaluated_liveness(cluster: &Cluster) -> v1::Liveness {
     liveness_message(cluster, cluster.health.timeline().liveness())
 }

@@ -25,7 +25,7 @@ use muster_proto::v1::{
 use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
-use muster_state::{LogTime, State};
+use muster_state::State;
 use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
 
@@ -49,7 +49,7 @@ impl fleet_server::Fleet for FleetService {
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = self.server.now();
+        let now = self.server.time_of(&state, age);
         let request = request.into_inner();
         let query = Query::new(request.filter.as_ref(), &request.id_prefix)?;
         let page = move |search: &_| query::page(search, &state, now, &query, &request);
@@ -62,7 +62,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<DescribeResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.server.now());
+        let now = self.server.time_of(&state, age);
         let id = request.into_inner().id;
         let describe = move |search: &_| cluster::describe(search, &state, &id, now);
         Ok(response_with_age(self.admission.search(&call, describe).await??, age))
@@ -74,7 +74,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<SummaryResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.server.now());
+        let now = self.server.time_of(&state, age);
         let summary = move |search: &_| query::summary(search, &state, now);
         Ok(response_with_age(self.admission.search(&call, summary).await?, age))
     }
@@ -85,7 +85,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<ReportResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.server.now());
+        let now = self.server.time_of(&state, age);
         let request = request.into_inner();
         let page = move |search: &_| report::page(search, &state, now, &request);
         Ok(response_with_age(self.admission.search(&call, page).await??, age))
@@ -165,7 +165,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<ListSilencesResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.server.now());
+        let now = self.server.time_of(&state, age);
         let name = request.into_inner().name;
         let caller =
             state.caller_name(&call.caller, muster_state::rpcs::FLEET_READ).unwrap_or_default();
@@ -225,9 +225,4 @@ impl fleet_server::Fleet for FleetService {
         self.server.monitor.send(call, command).await?;
         Ok(Response::new(DeclareOutageResponse {}))
     }
-}
-
-/// The time of a response: log time does not advance without writes, but ages grow.
-fn time(state: &State, now: LogTime) -> LogTime {
-    state.time().max(now)
 }

@@ -203,7 +203,6 @@ pub(super) fn page(
     query: &Query,
     request: &ListRequest,
 ) -> Result<ListResponse, Status> {
-    let now = super::time(state, now);
     let size = page_size(request.page_size);
     let (clusters, next_page_token) = if request.order() == ListOrder::Severity {
         page_by_severity(search, state, now, query, request, size)?
@@ -503,23 +502,4 @@ fn latest_outages(state: &State) -> Vec<Outage> {
         region: region.to_owned(),
     });
     messages.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_response_time_is_never_before_log_time() {
-        let mut state = State::default();
-        let time = |state: &State, now| {
-            let request = ListRequest::default();
-            page(&Search::default(), state, LogTime::from_micros(now), &Query::default(), &request)
-                .unwrap()
-                .time
-        };
-        state.apply(&muster_log::Command::default(), 1, LogTime::from_micros(5_000_000));
-        assert_eq!(time(&state, 9_000_000).unwrap().seconds, 9);
-        assert_eq!(time(&state, 1_000_000).unwrap().seconds, 5);
-    }
 }

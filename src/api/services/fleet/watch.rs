@@ -10,7 +10,6 @@ use tonic::Status;
 
 use super::cluster::fleet_cluster;
 use super::query::{MESSAGE_BYTES_TARGET, Query};
-use super::time;
 use crate::search::Search;
 use crate::stream::StreamSender;
 
@@ -28,7 +27,7 @@ pub(super) async fn send(
     let query = Arc::new(query);
     let mut is_first = true;
     loop {
-        let now = time(&state, sender.admission().server.now());
+        let now = sender.admission().server.time_of(&state, None);
         if is_first || index != Some(state.index()) {
             let current = state.clone();
             let wanted = Arc::clone(&query);

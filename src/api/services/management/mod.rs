@@ -132,7 +132,7 @@ list_access(ListAccessRequest) -> ListAccessResponse: review::list;
     let caller = service.admission.authorize(&state, &call)?;
     let review = rpcs::MANAGEMENT_LIST_ACCESS.access;
     let may_review = state.check_access(Some(&call.caller), review, service.server.now()).is_ok();
-    let own = service.search(&call, state, move |view| Ok(reader(view, caller.name()))).await?;
+    let own = service.search_aged(&call, state, age, move |view| Ok(reader(view, caller.name()))).await?;
     Ok(response_with_age(GetOwnAccessResponse { may_review, ..own }, age))
 }
 get_own_access(GetOwnAccessRequest) -> GetOwnAccessResponse: review::own::describe;
@@ -155,7 +155,8 @@ impl ManagementService {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let question = request.into_inner();
-        let answer = self.search(&call, state, move |view| reader(view, &question)).await?;
+        let answer =
+            self.search_aged(&call, state, age, move |view| reader(view, &question)).await?;
         Ok(response_with_age(answer, age))
     }
 
@@ -174,7 +175,17 @@ impl ManagementService {
         state: State,
         work: impl FnOnce(&View<'_>) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        let now = state.time().max(self.server.now());
+        self.search_aged(call, state, None, work).await
+    }
+
+    async fn search_aged<T: Send + 'static>(
+        &self,
+        call: &Call,
+        state: State,
+        age: Option<std::time::Duration>,
+        work: impl FnOnce(&View<'_>) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let now = self.server.time_of(&state, age);
         let server = self.server;
         let work = move |search: &Search| {
             work(&View {

@@ -84,7 +84,11 @@ fn rehearse(
         Step::SetSilence(request) => {
             let request = SetSilenceRequest { dry_run: false, ..request };
             if silences::set(run, &request)?.response.removes_time {
-                let text = "this removes silenced time. To keep both silences, create one with another name";
+                let text = if request.update {
+                    "this removes silenced time"
+                } else {
+                    "this removes silenced time. To keep both silences, create one with another name"
+                };
                 run.warnings.push(about(
                     WarningKind::ShorterSilence,
                     "silence",

@@ -7,7 +7,7 @@ use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_log::{self as log, ReceiverKind, ReceiverRecord};
 use muster_notifications::{
-    credentials, encrypt_webhook_secret, is_webhook_secret, webhook_secret,
+    TestResult, credentials, encrypt_webhook_secret, is_webhook_secret, webhook_secret,
 };
 use muster_proto::v1::{
     CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
@@ -17,9 +17,11 @@ use muster_proto::v1::{
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
-use muster_replica::{CallError, StateRead, receiver_url};
+use muster_replica::{Call, CallError, StateRead, receiver_url};
 use muster_state::incidents::ReceiverSet;
-use muster_state::notifications::{audited_resource, has_new_destination, queue_len, urls_of};
+use muster_state::notifications::{
+    audited_resource, has_new_destination, name_of, queue_len, recipients_of, urls_of,
+};
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
 use tonic::{Request, Response, Status};
@@ -39,6 +41,38 @@ pub(crate) struct NotificationService {
     pub(crate) admission: RequestAdmission,
 }
 
+impl NotificationService {
+    /// Stores a test as the receiver's last attempt, so that its state shows the result.
+    async fn record_test(
+        &self,
+        call: &Call,
+        state: &State,
+        receiver: &ReceiverRecord,
+        results: &[TestResult],
+    ) {
+        for (url, result) in urls_of(receiver).iter().zip(results) {
+            let error = result.error.clone();
+            // The state sets the time.
+            let result = log::DeliveryResult { url: url.clone(), time_us: 0, error };
+            for recipient in recipients_of(receiver, state) {
+                let command = log::RecordDeliveries {
+                    name: name_of(receiver).to_owned(),
+                    id: receiver.id,
+                    result: Some(result.clone()),
+                    recipient,
+                    ..log::RecordDeliveries::default()
+                };
+                let own_call = Call::internal(log::Internal::LicenseServer, call.deadline);
+                // The sample was sent, so the caller must get the result in any case.
+                if let Err(error) = self.server.notifier.send(own_call, command).await {
+                    tracing::warn!(%error, "cannot store the result of a receiver's test");
+                    return;
+                }
+            }
+        }
+    }
+}
+
 impl notification_server::Notification for NotificationService {
     async fn list(
         &self,
@@ -47,7 +81,7 @@ impl notification_server::Notification for NotificationService {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let key = self.server.data_key();
-        let now = state.time().max(self.server.now());
+        let now = self.server.time_of(&state, age);
         // The length of a queue takes a search of the events.
         let receivers = self.admission.search(&call, move |search| {
             let receivers = search.scan(state.receivers().iter());
@@ -145,6 +179,8 @@ impl notification_server::Notification for NotificationService {
         let (state, _) = self.admission.current_state(&call).await?;
         let receiver = state.receivers().require(&name).map_err(CallError::Rejected)?;
         let results = self.server.notifications.send_test(receiver, &state).await;
+        self.record_test(&call, &state, receiver, &results).await;
+
         let time = self.server.now().to_proto();
         let attempts =
             results.into_iter().map(|it| DeliveryAttempt { url: it.url, time, error: it.error });

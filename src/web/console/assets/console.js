@@ -9,6 +9,9 @@ const RARE_POLL_MS = 30000;
 // An update would end a selection of text.
 const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
+// A notice is about a moment. It goes when the page says something new, but not before it can be read.
+const NOTICE_MIN_MS = 5000;
+const NOTICE_MAX_MS = 30000;
 // A load balancer that takes turns sends a ping to each of five replicas so soon that a hanging one is noticed within five seconds.
 const PING_MS = 500;
 const PING_TIMEOUT_MS = 2500;
@@ -31,7 +34,8 @@ let isSignedOut = false;
 const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 const summary = () => [...document.querySelectorAll('#no-quorum strong, [data-summary]')].map((it) => it.textContent).join(' ');
-let lastSummary = summary();
+const [firstSummary, loaded] = [summary(), Date.now()];
+let lastSummary = firstSummary;
 
 function tick() {
   // A failed update is repeated soon, because the warning stays until one succeeds.
@@ -80,6 +84,7 @@ function checkResponse(event) {
 function finishUpdate() {
   isUpdating = false;
   showAge();
+  if (Date.now() - loaded > (summary() === firstSummary ? NOTICE_MAX_MS : NOTICE_MIN_MS)) document.getElementById('notice')?.remove();
   if (summary() !== lastSummary && Date.now() - announced > ANNOUNCEMENT_MS) {
     [lastSummary, announced] = [summary(), Date.now()];
     element('announcement').textContent = lastSummary;
@@ -102,7 +107,7 @@ if (!hasZoneCookie()) {
 document.addEventListener('click', async ({ target }) => {
   if (!(target instanceof HTMLElement) || !target.matches('.copy')) return;
   await navigator.clipboard.writeText(target.previousElementSibling?.textContent ?? '');
-  target.firstChild?.replaceWith('Copied');
+  for (const button of document.querySelectorAll('.copy')) button.firstChild?.replaceWith(button === target ? 'Copied' : 'Copy');
 });
 
 document.addEventListener('keydown', (event) => {

@@ -40,7 +40,7 @@ pub(in crate::console) async fn known_principals(context: &RequestContext) -> BT
 
 /// Lets the user insist on a name that the server takes for a mistake.
 pub(in crate::console) fn force_field(context: &RequestContext) -> Field {
-    Field::new("force", "If a name looks like a mistake", context.get("force"))
+    Field::new("force", "If a name looks like a mistake (--force)", context.get("force"))
         .options(&[("", "Refuse it"), ("yes", "Force the change")])
 }
 

@@ -1,21 +1,20 @@
-//! The roles of principals on the server, and the tokens of robots.
+//! The roles of principals on the server. Their page also lists the tokens.
 
 use std::collections::BTreeMap;
 
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::auth_v2::{
-    ExtractAuthTokensRequest, GetRoleBindingRequest, ModifyRoleBindingRequest, Resource,
-    ResourceType, RevokeAuthTokensForUserRequest,
+    GetRoleBindingRequest, ModifyRoleBindingRequest, Resource, ResourceType,
 };
 use muster_proto::v1::ServerRoles;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_state::rpcs;
 use muster_views::roles::{has_missed, remaining, result};
 use muster_views::users::principal_of;
-use prost_types::Timestamp;
 use tonic::{Code, Status};
 
-use super::section::{Cell, Filter, Section, Sections, column, optional};
+use super::section::{Cell, Filter, Section, Sections, column};
+use super::tokens;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
@@ -23,19 +22,20 @@ use crate::console::form::Form;
 use crate::console::inputs::principals::{force_field, is_forced, known_principals};
 use crate::console::plan::Plan;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{count, number};
 
-const PATH: &str = "/console/access";
+pub(super) const PATH: &str = "/console/access";
 pub(super) const ROLES_PATH: &str = "/console/access/roles";
-const REVOKE_PATH: &str = "/console/access/revoke";
 /// Only clusterAdmin may call this RPC. That role also changes roles and revokes tokens.
 pub(super) const EXTRACT_TOKENS: rpcs::Rpc = rpcs::AUTH_EXTRACT_AUTH_TOKENS;
-const FILTERS: &[Filter] =
-    &[Filter { name: "text", label: "User, group or robot", example: "Part of the name" }];
+const FILTERS: &[Filter] = &[Filter {
+    name: "text",
+    label: "User, group, robot or token",
+    example: "Part of the name or ID",
+}];
 const PRINCIPAL_HINT: &str = "Such as user:ada@example.com, group:operators or robot:ci.";
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
-    // Reading the tokens is audited.
+    // The list of tokens can be long.
     let frame = context.frame("Roles and tokens", muster("auth get enterprise")).without_updates();
     if !context.state.auth().is_on() {
         return Ok(context.show(&Sections::while_auth_is_off(frame)));
@@ -57,7 +57,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
             vec![Cell::text(&names.join(", ")), edit_action(principal)]
         });
 
-    let sections = vec![roles, tokens(context).await?];
+    let sections = vec![roles, tokens::section(context).await?];
     let action = is_admin.then_some(("Set roles", ROLES_PATH));
     Ok(context.show(&Sections { frame, action, filters: FILTERS, sections }))
 }
@@ -81,35 +81,6 @@ async fn bindings(context: &RequestContext) -> Result<BTreeMap<String, Vec<Strin
         auth.get_role_binding(GetRoleBindingRequest { resource: Some(server()) }).await?;
     let entries = response.into_inner().binding.unwrap_or_default().entries.into_iter();
     Ok(entries.map(|(principal, bound)| (principal, bound.roles.into_keys().collect())).collect())
-}
-
-async fn tokens(context: &RequestContext) -> Result<Section, Status> {
-    let title = "Robot tokens";
-    if !context.may(EXTRACT_TOKENS) {
-        return Ok(Section::needs_role(title, "clusterAdmin"));
-    }
-
-    let mut auth = AuthClient::new(context.channel()).max_decoding_message_size(usize::MAX);
-    let mut owners: BTreeMap<String, Vec<Option<Timestamp>>> = BTreeMap::new();
-    for token in auth.extract_auth_tokens(ExtractAuthTokensRequest {}).await?.into_inner().tokens {
-        owners.entry(token.subject).or_default().push(token.expiration);
-    }
-
-    let section = Section {
-        title,
-        columns: vec![column("Owner"), optional("Tokens"), column("Next expiry"), column("Action")],
-        empty: "Programs use the token of a robot. Create one:".to_owned(),
-        first_step: "muster auth get-robot-token --enterprise NAME",
-        ..Section::default()
-    };
-    Ok(section.paged(context, "after-owner", owners, |owner, ends| {
-        let next = ends.iter().flatten().min_by_key(|end| end.seconds).copied();
-        vec![
-            Cell::Text(number(u64::try_from(ends.len()).unwrap_or_default())),
-            if next.is_some() { Cell::Time(context.relative(next)) } else { Cell::text("Never") },
-            Cell::Action("Revoke tokens", url(REVOKE_PATH, &[("principal", owner)])),
-        ]
-    }))
 }
 
 /// Pachyderm's other roles allow nothing at Muster.
@@ -214,27 +185,4 @@ fn plan_roles(plan: &Plan) -> Plan {
         lines.extend(remaining(change));
     }
     Plan::of_lines([lines, plan.lines.clone()].concat())
-}
-
-pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
-    let principal = context.get("principal").trim();
-    if principal.is_empty() {
-        return Err(Status::invalid_argument("the URL does not specify a user or robot"));
-    }
-    let command = muster("auth revoke --enterprise").flag("--user", principal);
-    Form::new(context, &format!("Revoke the tokens of {principal}"), command, PATH)
-        .effect(
-            "All tokens of this user or robot at this server stop working immediately, and cannot \
-             be restored. Programs that use them fail until they get a new one. Its roles remain.",
-        )
-        .confirm_name(principal)
-        .run("Revoke the tokens", async {
-            let request = RevokeAuthTokensForUserRequest { username: principal.to_owned() };
-            let revoked =
-                AuthClient::new(context.channel()).revoke_auth_tokens_for_user(request).await;
-            let tokens =
-                revoked.map(|response| count(response.into_inner().number.unsigned_abs(), "token"));
-            tokens.map(|tokens| format!("You have revoked {tokens} of {principal}."))
-        })
-        .await
 }

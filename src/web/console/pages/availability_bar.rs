@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use askama::Template;
 use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, ReportResponse};
+use muster_text::format_seconds;
 use prost_types::{Duration, Timestamp};
 
-use crate::console::text::{Time, count, span};
+use crate::console::text::{Time, count};
 
 /// In the default period, each part of the bar is one day.
 const PARTS: i64 = 30;
@@ -170,7 +171,10 @@ fn describe_day(day: &DailyTotal) -> (PartState, String) {
         (PartState::Maintenance, day.planned_downtime)
     };
     let start = Time::minute(day.start);
-    (state, format!("From {}: {} in total on that day", start.text(), span(seconds(total))))
+    (
+        state,
+        format!("From {}: {} in total on that day", start.text(), format_seconds(seconds(total))),
+    )
 }
 
 fn downtime_line(downtime: &ClusterDowntime) -> String {
@@ -180,7 +184,9 @@ fn downtime_line(downtime: &ClusterDowntime) -> String {
 
 pub(super) fn duration_text(downtime: &ClusterDowntime) -> String {
     match downtime.end {
-        Some(end) => span(end.seconds.abs_diff(downtime.start.unwrap_or_default().seconds)),
+        Some(end) => {
+            format_seconds(end.seconds.abs_diff(downtime.start.unwrap_or_default().seconds))
+        }
         None => "ongoing".to_owned(),
     }
 }

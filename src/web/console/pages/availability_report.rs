@@ -6,7 +6,10 @@ use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{ClusterReport, ReportRequest, ReportResponse};
-use muster_views::availability::{csv_header, csv_rows, forgotten_clusters, total_up_ppm};
+use muster_text::format_seconds;
+use muster_views::availability::{
+    csv_header, csv_rows, excused_ms, forgotten_clusters, total_up_ppm,
+};
 use muster_views::fleet::rfc3339;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
@@ -18,7 +21,7 @@ use super::{Tab, clusters};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
-use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence, span};
+use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence};
 use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/clusters/report";
@@ -58,6 +61,7 @@ struct Row {
     bar: AvailabilityBar,
     outages: u32,
     downtime: String,
+    /// The unknown time that lowers the availability, and the excused one.
     unknown: String,
     maintenance: String,
 }
@@ -214,7 +218,7 @@ impl Row {
         let known = cluster.availability.unwrap_or_default();
         let duration = |duration: Option<Duration>| match duration.unwrap_or_default().seconds {
             0 => or_dash(""),
-            seconds => span(seconds.unsigned_abs()),
+            seconds => format_seconds(seconds.unsigned_abs()),
         };
         Row {
             id: cluster.id.clone(),
@@ -227,7 +231,14 @@ impl Row {
             bar: AvailabilityBar::new(cluster, report),
             outages: known.downtimes,
             downtime: duration(known.confirmed_downtime),
-            unknown: duration(known.unknown_time),
+            unknown: match excused_ms(&known) / 1000 {
+                0 => duration(known.unknown_time),
+                excused => {
+                    let all = known.unknown_time.unwrap_or_default().seconds.unsigned_abs();
+                    let counted = format_seconds(all.saturating_sub(excused));
+                    format!("{counted}, and {} excused", format_seconds(excused))
+                }
+            },
             maintenance: duration(known.planned_downtime),
         }
     }

@@ -9,6 +9,7 @@ use muster_proto::v1::{
 };
 use muster_replica::health::{Concern, ProblemKind};
 use muster_state::rpcs;
+use muster_text::format_seconds;
 
 use super::status_card::StatusCard;
 use crate::console::Outcome;
@@ -16,7 +17,7 @@ use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
-use crate::console::text::{Time, Tone, count, count_of, number, sentence, span};
+use crate::console::text::{Time, Tone, count, count_of, number, sentence};
 
 #[derive(Template)]
 #[template(path = "console/backups.html")]
@@ -124,7 +125,7 @@ fn status_card(
             ProblemKind::BackupsDamaged => "The newest backup is damaged",
             _ => "Backups need attention",
         };
-        (Tone::Warn, headline.to_owned(), sentence(text))
+        (Tone::Warn, headline.to_owned(), format!("Finding: {}.", text.trim_end_matches('.')))
     } else {
         newest_backup(context, list)
     };
@@ -155,7 +156,7 @@ fn newest_backup(context: &RequestContext, list: &ListBackupsResponse) -> (Tone,
 
 fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
     let keep = (list.keep > 0).then(|| count(list.keep, "backup"));
-    let age = list.max_age.map(|age| span(age.seconds.unsigned_abs()));
+    let age = list.max_age.map(|age| format_seconds(age.seconds.unsigned_abs()));
     let mut facts = vec![
         ("Schedule", list.schedule.clone()),
         ("Destination", list.destination.clone()),

@@ -6,6 +6,7 @@ use muster_proto::v1::{
     HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, ProbeOutcome, ProbeResult,
     ReportRequest,
 };
+use muster_text::format_seconds;
 use muster_types::component::Component;
 use muster_views::availability::outages;
 use muster_views::cluster::{Cluster, Flag};
@@ -29,7 +30,7 @@ use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence, span};
+use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence};
 
 const INCIDENTS: u32 = 10;
 
@@ -230,7 +231,7 @@ fn available(availability: Option<&Availability>) -> StatusCard {
     let down = availability.confirmed_downtime.unwrap_or_default().seconds.unsigned_abs();
     let unknown = match availability.unknown_time.unwrap_or_default().seconds.unsigned_abs() {
         0 => String::new(),
-        seconds => format!(" Unknown for {}.", span(seconds)),
+        seconds => format!(" Unknown for {}.", format_seconds(seconds)),
     };
     let since = Time::day(availability.since).text().to_owned();
     let (tone, detail) = match availability.downtimes {
@@ -238,7 +239,10 @@ fn available(availability: Option<&Availability>) -> StatusCard {
         _ if down == 0 => (Tone::Late, format!("No confirmed downtime since {since}.{unknown}")),
         times => {
             let outages = count(times.into(), "outage");
-            (Tone::Late, format!("Down for {} in {outages} since {since}.{unknown}", span(down)))
+            (
+                Tone::Late,
+                format!("Down for {} in {outages} since {since}.{unknown}", format_seconds(down)),
+            )
         }
     };
     let headline = percent_text(ppm);

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use futures::StreamExt as _;
-use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent};
-use muster_state::events::{all_kinds, kind_name};
+use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent, Liveness};
+use muster_state::events::type_names;
 use muster_text::csv;
 use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line};
 use muster_views::incident::Severity;
@@ -28,8 +28,10 @@ pub(super) struct EventList {
 struct Row {
     tone: Tone,
     message: String,
-    /// Who caused the event, and why no notification was sent.
+    /// Who caused the event, and whether it has notified.
     detail: String,
+    /// The incident of an outage.
+    incident: Option<u64>,
     url: Option<String>,
     time: Time,
 }
@@ -51,6 +53,7 @@ impl Row {
             tone: tone(event),
             message: sentence(&event.message),
             detail: detail(event),
+            incident: (is_outage(event) && event.incident > 0).then_some(event.incident),
             url: target_url(context, event),
             time: context.relative(event.time),
         }
@@ -59,6 +62,10 @@ impl Row {
 
 fn meaning(event: &FleetEvent) -> EventMeaning {
     event.details.as_ref().map_or_default(EventDetails::meaning)
+}
+
+fn is_outage(event: &FleetEvent) -> bool {
+    event.details.as_ref().is_some_and(|it| it.liveness() != Liveness::Unspecified)
 }
 
 fn tone(event: &FleetEvent) -> Tone {
@@ -78,6 +85,10 @@ fn detail(event: &FleetEvent) -> String {
     }
     if !event.suppressed.is_empty() {
         parts.push(format!("Not notified: {}", event.suppressed));
+    } else if is_outage(event) && event.severity.is_empty() {
+        parts.push("Not notified".to_owned());
+    } else if is_outage(event) {
+        parts.push(format!("Notified as {}", event.severity));
     }
     parts.join(" · ")
 }
@@ -119,8 +130,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let command = muster("cluster events").flag("--type", context.get("type"));
     let page_url = |id: &str| context.url_with(PATH, &[("before", id)]);
     Ok(context.show(&Events {
-        frame: context.frame("Events", command.flag("--cluster", context.get("cluster"))),
-        types: choices(all_kinds().map(kind_name), context.get("type")),
+        frame: context.frame("Events", command.flag("--cluster", context.get("cluster").trim())),
+        types: choices(type_names().into_iter(), context.get("type")),
         list: EventList::new(context, &events),
         first_url: (!context.get("before").is_empty()).then(|| page_url("")),
         next_url: if has_more { events.last().map(|event| page_url(&event.id)) } else { None },
@@ -137,7 +148,7 @@ pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
 }
 
 fn filter(context: &RequestContext) -> EventsRequest {
-    let cluster = context.get("cluster").to_owned();
+    let cluster = context.get("cluster").trim().to_owned();
     EventsRequest { types: context.all("type"), cluster, ..EventsRequest::default() }
 }
 

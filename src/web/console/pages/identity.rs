@@ -1,25 +1,23 @@
-//! The identity provider: its issuer, connectors, clients and browser sessions.
+//! The identity provider: its issuer, connectors and clients. Their page also lists the sessions.
 
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, ListIdpConnectorsRequest, ListOidcClientsRequest,
 };
 use muster_proto::v1::provider_client::ProviderClient;
-use muster_proto::v1::{
-    ListConnectorStatesRequest, ListSessionsRequest, ResetTotpRequest, RevokeSessionsRequest,
-};
-use muster_state::rpcs::{self, Rpc};
+use muster_proto::v1::{ListConnectorStatesRequest, ResetTotpRequest};
+use muster_state::rpcs;
 use muster_views::users::AFTER_TOTP_RESET;
 use tonic::Status;
 
-use super::section::{Cell, Filter, Row, Section, Sections, column, optional, page_size};
+use super::section::{Cell, Filter, Row, Section, Sections, column, optional};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
-use crate::console::request_context::{RequestContext, own_page, url};
-use crate::console::text::{Badge, Tone, count, count_of, sentence};
+use crate::console::request_context::RequestContext;
+use crate::console::text::{Badge, Tone, sentence};
 
-const PATH: &str = "/console/identity";
+pub(super) const PATH: &str = "/console/identity";
 const FILTERS: &[Filter] = &[
     Filter { name: "text", label: "Connector or client", example: "Part of the ID" },
     Filter { name: "user", label: "Sessions of", example: "Whole e-mail address" },
@@ -35,7 +33,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         issuer(context).await?,
         connectors(context).await?,
         clients(context).await?,
-        sessions(context, user(context)).await?,
+        super::sessions::section(context, user(context)).await?,
     ];
     Ok(context.show(&Sections { frame, action: None, filters: FILTERS, sections }))
 }
@@ -133,89 +131,12 @@ async fn clients(context: &RequestContext) -> Result<Section, Status> {
     }))
 }
 
-/// The sessions of a principal, or all sessions if it is empty.
-pub(super) async fn sessions(context: &RequestContext, user: String) -> Result<Section, Status> {
-    let sees_all =
-        context.may(Rpc { access: rpcs::OTHERS_SESSIONS, ..rpcs::PROVIDER_LIST_SESSIONS });
-    if !sees_all && !user.is_empty() {
-        return Ok(Section::needs_role("Browser sessions", "clusterAdmin"));
-    }
-    let title = if sees_all { "Browser sessions" } else { "Your browser sessions" };
-
-    let after = context.get("after-session");
-    let request = ListSessionsRequest { user, after_id: after.to_owned() };
-    let mut listed =
-        ProviderClient::new(context.channel()).list_sessions(request).await?.into_inner();
-    let has_more = listed.more || listed.sessions.len() > page_size();
-    listed.sessions.truncate(page_size());
-
-    let rows = listed.sessions.iter().map(|session| Row {
-        name: session.user.clone(),
-        cells: vec![
-            Cell::text(&session.connector),
-            Cell::text(&session.address),
-            Cell::Time(context.relative(session.created_at)),
-            Cell::Time(context.relative(session.expires_at)),
-            Cell::Action(
-                "End sessions",
-                url("/console/identity/end-sessions", &[("user", &session.user)]),
-            ),
-        ],
-    });
-    let page_url = |id: &str| context.url_with(context.request.path(), &[("after-session", id)]);
-    Ok(Section {
-        title,
-        columns: vec![
-            column("User"),
-            optional("Connector"),
-            optional("Address"),
-            optional("Started"),
-            optional("Ends"),
-            column("Action"),
-        ],
-        rows: rows.collect(),
-        empty: "No session was found. One starts when a user signs in through a connector."
-            .to_owned(),
-        first_step: "",
-        summary: count_of(&listed.sessions, "session"),
-        first_url: (!after.is_empty()).then(|| page_url("")),
-        next_url: if has_more {
-            listed.sessions.last().map(|session| page_url(&session.id))
-        } else {
-            None
-        },
-    })
-}
-
 /// The parameter `user` as a principal; empty if there is none.
-fn user(context: &RequestContext) -> String {
+pub(super) fn user(context: &RequestContext) -> String {
     match context.get("user").trim().trim_start_matches("user:") {
         "" => String::new(),
         email => format!("user:{email}"),
     }
-}
-
-pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcome {
-    let user = user(context);
-    let email = address_of(&user)?;
-    let command = muster("user session revoke").flag("--user", email);
-    let back = if context.was_sent("next") { own_page(context.get("next")) } else { PATH };
-    Form::new(context, &format!("End the sessions of {email}"), command, back)
-        .effect(
-            "The user is signed out of all browsers, this console and the command line. Their \
-             refresh tokens are revoked, and their applications are notified. The user can sign \
-             in again.",
-        )
-        .effect("Tokens that clusters have issued stay valid. To revoke them too, lock the user.")
-        .destructive()
-        .run("End the sessions", async {
-            let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };
-            let ended = ProviderClient::new(context.channel()).revoke_sessions(request).await;
-            ended.map(|response| {
-                format!("You have ended {}.", count(response.into_inner().number, "session"))
-            })
-        })
-        .await
 }
 
 pub(in crate::console) async fn reset_totp(context: &RequestContext) -> Outcome {
@@ -239,7 +160,7 @@ pub(in crate::console) async fn reset_totp(context: &RequestContext) -> Outcome 
         .await
 }
 
-fn address_of(user: &str) -> Result<&str, Status> {
+pub(super) fn address_of(user: &str) -> Result<&str, Status> {
     user.strip_prefix("user:")
         .ok_or_else(|| Status::invalid_argument("the URL does not specify a user"))
 }

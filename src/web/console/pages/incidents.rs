@@ -6,6 +6,7 @@ use muster_proto::v1::{
     IncidentDelivery, ListIncidentsRequest,
 };
 use muster_state::rpcs;
+use muster_system::saturating_cast;
 use muster_views::cluster::Cluster;
 use muster_views::incident::{Incident, IncidentList, Phase, Severity, Topic};
 use tonic::Status;
@@ -22,7 +23,7 @@ use crate::console::manual::runbook_url;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, own_page, url};
-use crate::console::text::{Badge, Time, Tone, count_of, number, sentence};
+use crate::console::text::{Badge, Time, Tone, count, count_of, number, sentence};
 
 const PATH: &str = "/console/incidents";
 /// Incidents that the form of an acknowledgement describes.
@@ -320,8 +321,16 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
                 ids: open.iter().map(|incident| incident.id).collect(),
                 note: context.get("note").trim().to_owned(),
             };
-            context.incident().acknowledge(request).await?;
-            Ok(format!("You have acknowledged {}.{resolved}", count_of(&open, "incident")))
+            let earlier = context.incident().acknowledge(request).await?.into_inner().earlier;
+            let mut sentences = Vec::new();
+            if let own @ 1.. = open.len().saturating_sub(earlier.len()) {
+                let own = count(saturating_cast(own), "incident");
+                sentences.push(format!("You have acknowledged {own}."));
+            }
+            sentences.extend(earlier.iter().map(|it| {
+                format!("Incident {} was already acknowledged by {}.", it.id, it.principal)
+            }));
+            Ok(sentences.join(" ") + &resolved)
         })
         .await
 }

@@ -116,8 +116,9 @@ fn shortfalls(context: &RequestContext, code: &str) -> Vec<String> {
     let Ok(inspection) = TrustRoots::default().inspect(code) else { return lines };
     let Ok(claims) = inspection.claims else { return lines };
 
+    // The activation refuses an expired code, so there is nothing to confirm.
     if context.seconds_until(claims.expiry) <= 0 {
-        lines.push("The new license has expired already".to_owned());
+        return lines;
     }
     let registered = count_licensed_clusters(context.state.fleet(), context.state.enterprise());
     if let Some(limit) = claims.max_clusters

@@ -25,11 +25,13 @@ pub(super) mod receiver_form;
 pub(super) mod receiver_pause;
 pub(super) mod replicas;
 mod section;
+pub(super) mod sessions;
 pub(super) mod silence_actions;
 pub(super) mod silence_form;
 pub(super) mod silence_schedule;
 pub(super) mod silences;
 mod status_card;
+pub(super) mod tokens;
 
 use super::text::Tone;
 

@@ -81,7 +81,9 @@ impl Row {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
             context.may(rpc).then_some(Link { text, url })
         };
-        let retry = if error.is_empty() { None } else { link("Retry", rpcs::NOTIFICATION_RETRY) };
+        let has_retry = status.disabled || status.queue > 0 || !status.failed.is_empty();
+        let retry =
+            link("Retry", rpcs::NOTIFICATION_RETRY).filter(|_| has_retry && !error.is_empty());
         let actions = [
             link("Test", rpcs::NOTIFICATION_TEST),
             retry,

@@ -7,6 +7,7 @@ use muster_proto::v1::{
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
 use muster_state::rpcs;
+use muster_text::{format_seconds, rounded_seconds};
 use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
 use muster_views::upgrade::PendingUpgrade;
 use muster_views::urgency;
@@ -20,7 +21,7 @@ use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Tone, count, number, or_dash, sentence, span};
+use crate::console::text::{Badge, Tone, count, number, or_dash, sentence};
 
 const PATH: &str = "/console/replicas";
 
@@ -209,7 +210,7 @@ fn outcome(survives: bool) -> Badge {
 fn expiry_text(expiry: &Expiry) -> String {
     let end = match u64::try_from(expiry.seconds_left).unwrap_or_default() {
         0 => "has expired".to_owned(),
-        left => format!("expires in {}", span(left)),
+        left => format!("expires in {}", format_seconds(rounded_seconds(left))),
     };
     sentence(&format!("{} {end}", expiry.what))
 }
@@ -228,7 +229,7 @@ pub(in crate::console) async fn transfer(context: &RequestContext) -> Outcome {
                 .replica()
                 .transfer_leader(request)
                 .await
-                .map(|_| format!("{name} is the leader."))
+                .map(|_| format!("The leadership has moved to {name}."))
         })
         .await
 }

@@ -6,9 +6,9 @@ use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SetSilenceRequest};
 use muster_views::silences::{by_author, shown_name};
 
 use super::silence_form::{DURATIONS, entered_duration, notice};
-use super::silences::{PATH, covered_text, find};
+use super::silences::{back, covered_text, find, own_clusters};
 use crate::console::Outcome;
-use crate::console::command::muster;
+use crate::console::command::{Command, muster};
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::request_context::RequestContext;
@@ -23,12 +23,12 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
     let what =
         if stored.schedule.is_empty() { "The silence" } else { "Only this occurrence changes. It" };
 
-    let command =
-        muster("silence update --for +1h").flag("--author", &stored.author).argument(name);
+    let command = command_for("silence update --for +1h", &stored);
     let action = async {
         let request = SetSilenceRequest {
             name: name.to_owned(),
             update: true,
+            clusters: own_clusters(&stored).to_vec(),
             author: stored.author.clone(),
             if_version: context.get("version").to_owned(),
             length: Some(Length::Extension(entered_duration(context)?)),
@@ -37,12 +37,18 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
         Ok(notice(context, &context.fleet().set_silence(request).await?.into_inner()))
     };
     let title = format!("Extend the silence {name}{}", by_author(&stored.author));
-    let form = Form::new(context, &title, command, PATH)
+    let form = Form::new(context, &title, command, back(context))
         .effect(format!("{what} currently ends at {}.", Time::exact(stored.end).text()))
         .effect(format!("It covers: {}", covered_text(&stored)))
         .field(Field::hidden("version", &stored.version))
         .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
     Box::pin(form.run("Extend", action)).await
+}
+
+fn command_for(words: &str, silence: &MaintenanceWindow) -> Command {
+    let command = muster(words).flag("--author", &silence.author);
+    let command = own_clusters(silence).iter().fold(command, |it, id| it.flag("--cluster", id));
+    command.argument(shown_name(silence))
 }
 
 /// The words for one way to end a silence.
@@ -83,6 +89,7 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
     let request = EndSilenceRequest {
         name: name.to_owned(),
         author: author.to_owned(),
+        clusters: own_clusters(&stored).to_vec(),
         delete_schedule: !context.get("delete").is_empty(),
         if_version: context.get("entry").to_owned(),
         ..EndSilenceRequest::default()
@@ -92,9 +99,8 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
     let words =
         if request.delete_schedule || stored.waiting { "silence delete" } else { "silence end" };
     let title = format!("{button} {name}{}", by_author(&stored.author));
-    let mut form =
-        Form::new(context, &title, muster(words).flag("--author", author).argument(name), PATH)
-            .effect(format!("{effect} It covers: {}", covered_text(&stored)));
+    let mut form = Form::new(context, &title, command_for(words, &stored), back(context))
+        .effect(format!("{effect} It covers: {}", covered_text(&stored)));
     if !stored.waiting {
         form = form.effect(END_EFFECT);
     }
@@ -102,7 +108,10 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
     form.planned(Ok(Step::EndSilence(request.clone())))
         .run(button, async {
             context.fleet().end_silence(request).await?;
-            Ok(format!("The silence {name} {result}."))
+            Ok(match own_clusters(&stored) {
+                [] => format!("The silence {name} {result}."),
+                _ => format!("The silence {name} {result} for {}.", covered_text(&stored)),
+            })
         })
         .await
 }

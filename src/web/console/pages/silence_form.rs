@@ -6,11 +6,12 @@ use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest, SilenceResult};
 use muster_state::selector::named_clusters::ClusterChoice;
-use muster_views::silences::{is_maintenance, shown_name};
+use muster_text::format_seconds;
+use muster_views::silences::{by_author, is_maintenance, shown_name};
 use tonic::Status;
 
 use super::silence_schedule;
-use super::silences::{PATH, find};
+use super::silences::{PATH, back, find};
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
@@ -19,7 +20,7 @@ use crate::console::inputs::clusters::{
 };
 use crate::console::inputs::times::{entered_time, picker_value, shown_zone, zone_field};
 use crate::console::request_context::RequestContext;
-use crate::console::text::{cluster_url, count, span};
+use crate::console::text::{cluster_url, count};
 use crate::console::{Outcome, visitor_zone};
 
 pub(super) const DURATIONS: [(&str, &str); 7] = [
@@ -66,13 +67,15 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
         Form::new(context, "Create a silence", command, PATH)
             .field(
                 name_field
-                    .hint("Such as upgrade-eu. Your own silence with the same name is replaced."),
+                    .hint("Such as upgrade-eu. For these clusters, it replaces your own silence with this name."),
             )
             .fields(cluster_fields(context, &shown).await)
     } else {
         let title = format!("Silence {cluster}");
         Form::new(context, &title, command.argument(cluster), &cluster_url(cluster)).field(
-            name_field.hint("Such as upgrade. Your own silence with the same name is replaced."),
+            name_field.hint(
+                "Such as upgrade. For this cluster, it replaces your own silence with this name.",
+            ),
         )
     };
 
@@ -97,8 +100,9 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let stored = find(context).await?;
     let objection = emptied_choice(context).await;
 
+    let title = format!("Edit the silence {name}{}", by_author(&stored.author));
     let command = muster("silence update --for 1h").flag("--author", &stored.author).argument(name);
-    let form = Form::new(context, &format!("Edit the silence {name}"), command, PATH)
+    let form = Form::new(context, &title, command, back(context))
         .objection(objection)
         .field(Field::hidden("version", &stored.version))
         .fields(cluster_fields(context, &stored).await);
@@ -146,7 +150,7 @@ pub(super) async fn cluster_fields(
 
 /// Offers the usual durations, and the shown one if it is another.
 pub(super) fn duration_field(seconds: u64) -> Field {
-    let (value, text) = (seconds.to_string(), span(seconds));
+    let (value, text) = (seconds.to_string(), format_seconds(seconds));
     let mut options = Vec::from(DURATIONS);
     if options.iter().all(|(usual, _)| *usual != value) {
         options.insert(0, (&value, &text));

@@ -2,10 +2,12 @@
 
 use askama::Template;
 use muster_proto::v1::{ListSilencesRequest, MaintenanceWindow, SummaryRequest};
-use muster_state::rpcs;
 use muster_state::selector::Selector;
+use muster_state::{LogTime, rpcs};
+use muster_text::format_seconds;
 use muster_views::cluster::Cluster;
 use muster_views::fleet::silenced_text;
+use muster_views::silences::message::{from_message, upcoming_starts};
 use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use tonic::Status;
@@ -15,8 +17,8 @@ use super::silence_schedule::Recurrence;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Time, Tone, or_dash, span};
+use crate::console::request_context::{RequestContext, own_page, url};
+use crate::console::text::{Badge, Time, Tone, or_dash};
 
 pub(super) const PATH: &str = "/console/maintenance";
 const EDIT_PATH: &str = "/console/maintenance/edit";
@@ -65,6 +67,8 @@ struct Row {
     state: Badge,
     clusters: String,
     schedule: String,
+    /// The starts of a schedule after `start`.
+    later_starts: Vec<Time>,
     reason: String,
     start: Time,
     end: Time,
@@ -96,19 +100,34 @@ pub(super) async fn list(
     Ok(context.fleet().list_silences(request).await?.into_inner().silences)
 }
 
-/// The silence that the address names. Links have its `author`, and its version as `entry`, because
-/// several can have one name. Without an author, it is the visitor's own.
+/// The row that the address names. Links have its `author`, and its version as `entry`, because
+/// several rows can have one name. Without an author, it is the visitor's own. The rows of an immediate
+/// silence differ in their clusters, so their links also name one of those as `of`.
 pub(super) async fn find(context: &RequestContext) -> Result<MaintenanceWindow, Status> {
     let request = ListSilencesRequest { name: context.get("name").to_owned() };
     let listed = context.fleet().list_silences(request).await?.into_inner();
-    let is_meant = |silence: &MaintenanceWindow| match context.get("author") {
+    let has_author = |silence: &MaintenanceWindow| match context.get("author") {
         "" => silence.author.is_empty() || silence.author == listed.caller,
         author => silence.author == author,
     };
-    let meant =
-        listed.silences.iter().filter(|it| shown_name(it) == context.get("name") && is_meant(it));
+    let has_cluster = |silence: &MaintenanceWindow| match context.get("of") {
+        "" => true,
+        id => own_clusters(silence).iter().any(|it| it == id),
+    };
+    let named = listed.silences.iter().filter(|it| shown_name(it) == context.get("name"));
+    let meant = named.filter(|it| has_author(it) && has_cluster(it));
     let found = meant.min_by_key(|it| it.version != context.get("entry"));
     found.cloned().ok_or_else(|| Status::not_found("this silence does not exist"))
+}
+
+/// The clusters to which a request must be limited, so that it changes only this row.
+pub(super) fn own_clusters(silence: &MaintenanceWindow) -> &[String] {
+    if silence.immediate { &silence.clusters } else { &[] }
+}
+
+/// The page that has the button of this form.
+pub(super) fn back(context: &RequestContext) -> &str {
+    if context.was_sent("next") { own_page(context.get("next")) } else { PATH }
 }
 
 /// Whether the silence applies to the cluster, now or when it starts.
@@ -145,7 +164,9 @@ fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
                 ("name", shown_name(silence)),
                 ("author", &silence.author),
                 ("entry", &silence.version),
+                ("of", own_clusters(silence).first().map_or("", String::as_str)),
                 ("delete", delete),
+                ("next", if context.request.path() == PATH { "" } else { context.url() }),
             ],
         ),
     };
@@ -181,12 +202,13 @@ impl Row {
                 let words = Recurrence::parse(&silence.schedule).map(|it| it.to_string());
                 format!("{} ({zone})", words.as_ref().unwrap_or(&silence.schedule))
             },
+            later_starts: later_starts(context, silence),
             reason: or_dash(&silence.reason),
             start: Time::minute(silence.start),
             end: Time::minute(silence.end),
             duration: match silence.start.zip(silence.end) {
                 Some((start, end)) if silence.waiting => {
-                    format!("for {}", span(end.seconds.abs_diff(start.seconds)))
+                    format!("for {}", format_seconds(end.seconds.abs_diff(start.seconds)))
                 }
                 _ if silence.end.is_none() => "has no end".to_owned(),
                 _ => format!("ends {}", context.relative(silence.end).text()),
@@ -194,4 +216,10 @@ impl Row {
             actions: actions(context, silence),
         }
     }
+}
+
+fn later_starts(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Time> {
+    let starts = upcoming_starts(&from_message(silence), context.server.now());
+    let later = starts.into_iter().map(LogTime::to_proto).filter(|it| *it != silence.start);
+    later.map(Time::minute).collect()
 }

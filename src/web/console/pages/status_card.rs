@@ -6,6 +6,7 @@ use muster_notifications::runbook::LOST_MAJORITY;
 use muster_proto::v1::{GroupHealth, HealthLevel, Liveness, LivenessCount, SummaryResponse};
 use muster_state::fleet::tiers::is_production;
 use muster_state::rpcs;
+use muster_text::{format_seconds, rounded_seconds};
 use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::liveness_name;
 use muster_views::group_health::findings::{
@@ -16,7 +17,7 @@ use muster_views::license::{License, LicenseState};
 
 use crate::console::manual::runbook_url;
 use crate::console::request_context::RequestContext;
-use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
+use crate::console::text::{Badge, Time, Tone, count, number, sentence};
 use crate::console::wording;
 
 /// The license is a warning from this time before its end.
@@ -155,7 +156,7 @@ impl StatusCard {
     pub(super) fn of_license(context: &RequestContext, license: &License) -> StatusCard {
         let left = license.expires.map_or(0, |time| context.seconds_until(time));
         let is_over_limit = license.max_clusters.is_some_and(|max| license.clusters > max);
-        let valid = format!("Valid for {}", span(left.unsigned_abs()));
+        let valid = format!("Valid for {}", format_seconds(rounded_seconds(left.unsigned_abs())));
         let (tone, headline) = match &license.state {
             LicenseState::None => (Tone::Warn, "No license".to_owned()),
             LicenseState::Active if license.unregistered => (Tone::Bad, "Not in force".to_owned()),

@@ -97,10 +97,7 @@ pub(in crate::services::management) fn describe(
             ..OtherCluster::default()
         };
         if !roles.is_empty() {
-            other.set_liveness(liveness_message(
-                cluster,
-                view.state.evaluator().liveness(cluster, view.now),
-            ));
+            other.set_liveness(liveness_message(cluster, cluster.health.timeline().liveness()));
         }
         bytes += other.encoded_len();
         if bytes > PAGE_BYTES_TARGET {
@@ -237,7 +234,7 @@ fn own_cluster(
     mut roles: Vec<OwnRole>,
 ) -> OwnCluster {
     let View { state, now, .. } = *view;
-    let liveness = state.evaluator().liveness(cluster, now);
+    let liveness = cluster.health.timeline().liveness();
     let since =
         state.evaluator().outage_start(cluster).or(liveness_since(state, cluster, liveness));
 

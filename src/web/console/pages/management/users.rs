@@ -17,7 +17,7 @@ use super::{Button, Page, api, directories, facts, review, user_access};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
-use crate::console::pages::{access, identity};
+use crate::console::pages::{access, sessions};
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, or_dash};
 
@@ -125,7 +125,7 @@ pub(super) async fn person_page<'a>(
         let principals = user.access.iter().map(|it| it.principal.clone()).collect();
         page.sections.push(review::section(context, principals, None).await?);
     }
-    page.sections.push(identity::sessions(context, principal.to_owned()).await?);
+    page.sections.push(sessions::section(context, principal.to_owned()).await?);
     page.sections.push(accounts(context, &user.accounts));
     Ok(page)
 }
