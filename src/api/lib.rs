@@ -14,7 +14,7 @@ mod owners;
 mod plan_warnings;
 mod principals;
 mod repetition;
-mod restarts;
+mod restart_lease;
 mod role_effects;
 mod router;
 mod search;
@@ -26,7 +26,7 @@ mod transport;
 mod warnings;
 
 pub use finalization::finalize_when_due;
-pub use restarts::{Turns, wait_for_turn_to_stop};
+pub use restart_lease::wait_for_turn_to_stop;
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;
 pub use services::replica::{DiagnosticsSource, report};

@@ -8,7 +8,6 @@ mod audit;
 pub mod client;
 pub mod cluster;
 mod connector;
-mod connector_deletion;
 pub mod console;
 mod data_key;
 mod directory;
@@ -39,6 +38,7 @@ mod user;
 pub use upgrade::update_check::{UpdateCheck, Verdict};
 
 use clap::Subcommand;
+use futures::future::LocalBoxFuture;
 
 use self::client::connect::Invocation;
 use self::output::{Exit, Failure};
@@ -156,6 +156,11 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
 /// Runs a client command. A second thread serves its connections, so that they answer pings and
 /// notice their end while the command waits for a person or a pipe.
 pub fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    block_on_boxed(Box::pin(command))
+}
+
+/// Not generic, so that the runtime is compiled once, and each command's future only in its box.
+fn block_on_boxed(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()

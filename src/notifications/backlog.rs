@@ -80,8 +80,8 @@ impl Cursor {
         let delivered_after_position = self.delivered.split_off(&(self.position + 1));
         self.delivered = delivered_after_position;
 
-        // A leader of the previous release moves the position past a failed delivery, so events
-        // before the position may still need another attempt.
+        // Stored data may have a position past a failed delivery, so events before the position may
+        // still need another attempt.
         let failed_events = receiver
             .failed
             .iter()

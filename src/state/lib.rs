@@ -20,7 +20,7 @@
 //!
 //! Four modules know all subjects: [`command`] dispatches the commands, [`snapshot`] stores the
 //! state, `parts` makes the views and handlers, and `earlier_levels` has the rules of earlier
-//! releases. Today's rules can be read without the last one.
+//! releases. Today's rules call it where a feature level is missing, and a few of their types have a field for it.
 
 pub mod access;
 mod access_facts;

@@ -69,7 +69,7 @@ pub(super) struct ClockContext<'a> {
     pub(super) voters: &'a [ReplicaId],
     pub(super) newest_timestamp: Timestamp,
     pub(super) accepted_until: Timestamp,
-    /// The voters had enough time to report their clocks; old releases never do.
+    /// The voters had enough time to report their clocks.
     pub(super) had_time_to_report: bool,
 }
 

@@ -7,7 +7,7 @@ use super::message::{Kind, LogTimeUpdate};
 use super::{Core, Output};
 use crate::types::{ReplicaId, Timestamp};
 
-/// Heartbeat intervals within which all members have reported their clocks, except old releases.
+/// Heartbeat intervals within which all members have reported their clocks.
 const CLOCK_REPORT_HEARTBEATS: u64 = 3;
 
 impl Core {

@@ -562,7 +562,7 @@ impl TryFrom<JoinInfoRecord> for JoinInfo {
 struct IncarnationRecord {
     format: u32,
     incarnation: u64,
-    /// Releases before 0.7.0 drop this field, so a rollback resets it.
+    /// Absent in a folder that only releases before 0.7.0 have written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     release: Option<ReleaseRecord>,
 }

@@ -22,11 +22,12 @@ use muster_proto::v1::{
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::health::Declared;
-use muster_replica::health::redundancy;
+use muster_replica::health::restarts::redundancy;
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use muster_state::{LogTime, level};
 use muster_system::saturating_cast;
 use muster_views::group_health;
+use muster_views::group_health::Redundancy;
 use prost::Message as _;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
@@ -34,9 +35,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
-use crate::restarts::Turns;
 use crate::stream::{ResponseStream, StreamAdmission, StreamSender};
-use crate::{doctor, restarts};
+use crate::{doctor, restart_lease};
 
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: u32 = 256 * 1024;
@@ -169,7 +169,7 @@ pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
     };
     report.confirmed_leader = group_health::confirmed_leader(&report);
     let state = server.reader.local();
-    let holder = Turns::new(state.restart_lease(), &report, asked).holder();
+    let holder = Redundancy::of(&report).into_turns(state.restart_lease(), asked).holder();
     report.restart_lease_holder = holder.unwrap_or_default();
     GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
 }
@@ -392,7 +392,7 @@ impl replica_server::Replica for ReplicaService {
         call.origin.set_action(request.holder.clone());
         let (state, _) = self.admission.current_state(&call).await?;
 
-        let obstacle = restarts::take_for_rollout(self.server, &state, &request).await?;
+        let obstacle = restart_lease::take_for_rollout(self.server, &state, &request).await?;
         Ok(Response::new(TakeRestartLeaseResponse { obstacle: obstacle.unwrap_or_default() }))
     }
 

@@ -75,7 +75,8 @@ fn with_hint_of_own_clusters(failure: Failure) -> Failure {
     if !failure.needs_role() {
         return failure;
     }
-    failure.hint("to see your own clusters, which needs no role, run `muster access show --mine`")
+    failure
+        .hint("to see your own clusters, which needs no role, run `muster access describe --mine`")
 }
 
 #[derive(Debug, Args)]

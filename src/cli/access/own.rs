@@ -1,4 +1,4 @@
-//! `muster access show` without a name: the clusters of the caller.
+//! `muster access describe` without a name: the clusters of the caller.
 
 use muster_proto::v1::{FoldedRole, GetOwnAccessResponse, Liveness, OwnCluster, OwnRole};
 use muster_views::fleet::liveness_name;

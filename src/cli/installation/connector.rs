@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use super::files;
 use super::site::PublicUrl;
+use crate::connector::stored;
 use crate::output::{self, Failure};
-use crate::pachctl::idp::connectors;
 
 /// Checks it as the server will, because a mistake would keep the new group from starting.
 pub(super) fn read(file: &Path, url: &PublicUrl, needs_groups: bool) -> Result<Value, Failure> {
@@ -23,7 +23,7 @@ pub(super) fn read(file: &Path, url: &PublicUrl, needs_groups: bool) -> Result<V
     let invalid =
         |reason: String| Failure::new(format!("{name} is not a valid connector")).cause(reason);
     let document = muster_config::read(&files::read(file)?).map_err(invalid)?;
-    let connector = connectors::read(document).map_err(invalid)?;
+    let connector = stored::read(document).map_err(invalid)?;
 
     let roots = TrustedRoots::load(&[]).map_err(invalid)?;
     let options = ConnectorOptions { allow_mocks: false, roots, clock: Arc::new(SystemClock) };

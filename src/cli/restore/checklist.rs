@@ -37,6 +37,7 @@ enum Repair {
 
 impl Repair {
     /// If a server of 0.12.0 does not tell who has sent the heartbeats, the operator must choose.
+    /// Delete that case in 0.14.0.
     fn candidates(stray: &StrayCluster) -> &'static [Repair] {
         if stray.registered_since {
             return &[];

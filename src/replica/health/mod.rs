@@ -28,10 +28,9 @@ mod problem;
 mod public_address;
 mod reachability;
 mod readiness;
-pub mod redundancy;
 #[cfg(test)]
 mod reference;
-mod restarts;
+pub mod restarts;
 mod rule;
 mod settings;
 mod states;

@@ -1,15 +1,21 @@
-//! Applies the rules for links, and for which voters count, to the status of a group.
+//! Gives the rules of `muster_replica::health::restarts` their evidence from the status of a group, and
+//! puts their results into words.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use muster_log::RestartLease;
 use muster_proto::v1::{self, GroupStatus, MemberStatus, Report};
 use muster_replica::health::ProblemKind;
 use muster_replica::health::links::{self, LinkEnd};
-use muster_replica::health::redundancy::{
+use muster_replica::health::restarts::redundancy::{
     BrokenLink, Contact, Link, LinkFault, LinkTable, Shortfall, Voter, check_stop, shortfalls,
 };
+use muster_replica::health::restarts::turns::{self, Turns};
+use muster_state::LogTime;
 
 use super::{leader_id, voters};
+use crate::silences::message::log_time;
 
 /// Which links of a group work, and which voters count towards its redundancy.
 pub struct Redundancy<'a> {
@@ -27,6 +33,13 @@ impl<'a> Redundancy<'a> {
         let voters: Vec<_> = voters(group).map(evidence).collect();
         let shortfalls = shortfalls(&voters, leader, &links);
         Redundancy { group, leader, voters, links, shortfalls }
+    }
+
+    /// The evidence with which the replicas take turns to restart.
+    pub fn into_turns(self, lease: Option<&'a RestartLease>, now: LogTime) -> Turns<'a> {
+        let Redundancy { group, leader, voters, links, .. } = self;
+        let replicas = group.replicas.iter().map(process_report).collect();
+        Turns::new(lease, turns::Group { replicas, voters, leader, links }, now)
     }
 
     pub fn counts(&self, replica: &Report) -> bool {
@@ -141,12 +154,26 @@ fn evidence(report: &Report) -> Voter<&str> {
 
     let labels = status.problem_labels.iter();
     let mut problems: Vec<_> = labels.filter_map(|label| ProblemKind::with_label(label)).collect();
-    // Early releases send no labels.
     if status.draining {
         problems.push(ProblemKind::Draining);
     }
     let leader = Some(status.leader.as_str()).filter(|leader| !leader.is_empty());
     Voter { id, responds: true, leader, problems, is_new: status.holds_rollout }
+}
+
+fn process_report(report: &Report) -> turns::Report<'_> {
+    let status = report.status.as_ref();
+    let uptime = status.and_then(|it| it.uptime_ms).map_or(Duration::MAX, Duration::from_millis);
+    turns::Report {
+        id: &report.id,
+        name: &report.name,
+        is_voter: report.voter,
+        is_ready: status.is_some_and(|it| !it.unready),
+        uptime,
+        ready_time: status.and_then(|it| it.ready_ms).map_or(uptime, Duration::from_millis),
+        revision: status.map_or("", |it| &it.pod_revision),
+        stop_deadline: status.and_then(|it| it.stop_deadline).map(log_time),
+    }
 }
 
 fn contact(member: &MemberStatus) -> Option<(&str, Contact)> {
@@ -159,4 +186,117 @@ fn contact(member: &MemberStatus) -> Option<(&str, Contact)> {
         v1::Contact::Silent => Contact::Silent,
     };
     Some((&member.id, contact))
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_replica::health::restarts::turns::Rollout;
+
+    use super::*;
+
+    fn turns<'a>(
+        lease: Option<&'a RestartLease>,
+        group: &'a GroupStatus,
+        now: LogTime,
+    ) -> Turns<'a> {
+        Redundancy::of(group).into_turns(lease, now)
+    }
+
+    const OLD: Option<u64> = Some(86_400);
+    const DOWN: Option<u64> = None;
+
+    /// Five voters with these uptimes in seconds. Those that have restarted have the revision `new`, and have
+    /// needed a minute to become ready.
+    fn group(uptimes: [Option<u64>; 5]) -> GroupStatus {
+        let names = ["eu-0", "eu-1", "us-0", "us-1", "ap-0"];
+        let replicas = names.into_iter().zip(uptimes).map(|(name, uptime)| Report {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            voter: true,
+            status: uptime.map(|seconds| v1::ReplicaStatus {
+                leader: "leader".to_owned(),
+                uptime_ms: Some(seconds * 1000),
+                ready_ms: Some((seconds - 60) * 1000),
+                pod_revision: if uptime == OLD { "old" } else { "new" }.to_owned(),
+                ..v1::ReplicaStatus::default()
+            }),
+            ..Report::default()
+        });
+        let confirmed_leader = Some("leader".to_owned());
+        GroupStatus { replicas: replicas.collect(), confirmed_leader, ..GroupStatus::default() }
+    }
+
+    fn request(release: &str, revision: &str) -> Rollout {
+        Rollout {
+            holder: release.to_owned(),
+            replicas: ["0", "1", "removed"].map(|ordinal| format!("{release}-{ordinal}")).into(),
+            pod_revision: revision.to_owned(),
+        }
+    }
+
+    fn rollout_of_eu(revision: &str) -> RestartLease {
+        turns(None, &group([OLD; 5]), LogTime::NEVER)
+            .lease_for_rollout(&request("eu", revision))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_rollout_holds_the_lease_until_it_is_done_idle_or_overdue() {
+        for (situation, revision, seconds, first, second, is_held) in [
+            ("further hooks run", "new", 590, OLD, OLD, true),
+            ("cancelled", "new", 610, OLD, OLD, false),
+            ("changes no pod", "old", 31, OLD, OLD, false),
+            ("may still start", "", 80, OLD, OLD, true),
+            ("has not started", "", 91, OLD, OLD, false),
+            ("a pod is down", "old", 300, OLD, DOWN, true),
+            ("a pod stays down", "new", 601, OLD, DOWN, false),
+            ("a slow pod has become ready", "", 200, OLD, Some(140), true),
+            ("abandoned", "", 200, OLD, Some(160), false),
+            ("done", "", 200, Some(61), Some(130), false),
+            ("done", "new", 200, Some(61), Some(130), false),
+            ("both were evicted before their update", "newer", 200, Some(61), Some(130), true),
+            ("one was evicted before its update", "newer", 500, OLD, Some(400), true),
+            ("corrected without the lease", "wrong", 300, Some(151), Some(200), false),
+        ] {
+            let (lease, group) = (rollout_of_eu(revision), group([first, second, OLD, OLD, OLD]));
+            let turns = self::turns(Some(&lease), &group, LogTime::from_seconds(seconds));
+            assert_eq!(
+                turns.lease_for_rollout(&request("us", "new")).is_err(),
+                is_held,
+                "{situation}"
+            );
+            assert!(turns.lease_for_rollout(&request("eu", "new")).is_ok(), "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_rollout_waits_for_a_restarting_voter_of_another_release() {
+        let turn = turns(None, &group([OLD; 5]), LogTime::NEVER).lease_for_stop("us-0").unwrap();
+        let group = group([OLD, OLD, DOWN, OLD, OLD]);
+        let rollout = |release, seconds| {
+            turns(Some(&turn), &group, LogTime::from_seconds(seconds))
+                .lease_for_rollout(&request(release, "new"))
+        };
+
+        assert_eq!(rollout("eu", 60).unwrap_err(), "us-0 holds the restart lease");
+        assert!(rollout("us", 60).is_ok());
+        assert!(rollout("eu", 601).is_ok());
+    }
+
+    #[test]
+    fn voters_stop_one_at_a_time_during_a_rollout_and_leave_it_its_lease() {
+        let now = LogTime::from_seconds(10);
+        let stop =
+            |name, lease, uptimes| turns(Some(lease), &group(uptimes), now).lease_for_stop(name);
+        let rollout = rollout_of_eu("new");
+        let turn = stop("us-0", &rollout, [OLD; 5]).unwrap();
+        assert_eq!(turns(Some(&turn), &group([OLD; 5]), now).holder().unwrap(), "eu");
+
+        assert_eq!(stop("ap-0", &turn, [OLD; 5]).unwrap_err(), "us-0 has its turn to stop");
+        assert!(stop("ap-0", &turn, [OLD, OLD, DOWN, OLD, OLD]).is_ok());
+        assert_eq!(
+            stop("eu-0", &turn, [OLD, DOWN, DOWN, OLD, OLD]).unwrap_err(),
+            "the quorum needs it while these voters are away: eu-1, us-0"
+        );
+    }
 }

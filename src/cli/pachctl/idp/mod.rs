@@ -1,9 +1,7 @@
 //! `muster idp …`: the settings of the enterprise server's identity provider, with pachctl's
 //! commands and output, and Muster's own commands for secrets and signing keys.
 
-pub(crate) mod check;
 pub(crate) mod clients;
-pub(crate) mod connectors;
 
 use std::fmt::Display;
 
@@ -31,6 +29,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::client::remote::request_failure;
 use crate::cluster::effects;
+use crate::connector::stored as connectors;
 use crate::output::{self, Failure};
 
 /// Manage the identity provider of the enterprise server.
@@ -109,11 +108,11 @@ pub(crate) enum Idp {
 pub(crate) struct DocumentArgs {
     /// YAML or JSON file; `-` is standard input.
     #[arg(long, default_value = "-", value_name = "FILE")]
-    config: String,
+    pub(crate) config: String,
 }
 
 impl DocumentArgs {
-    fn read(&self) -> Result<Value, Failure> {
+    pub(crate) fn read(&self) -> Result<Value, Failure> {
         input::read(&self.config).and_then(|text| muster_config::read(&text)).map_err(parse_failure)
     }
 }
@@ -221,12 +220,12 @@ fn parse_known<T: DeserializeOwned>(given: Value) -> Result<T, Failure> {
     muster_config::document(given).map_err(parse_failure)
 }
 
-fn parse_failure(reason: impl Display) -> Failure {
+pub(crate) fn parse_failure(reason: impl Display) -> Failure {
     Failure::pachctl(format!("unable to parse config: {reason}"))
 }
 
 /// Prints a document as pachctl does, followed by an empty line. Connectors and clients contain secrets.
-fn print_document(shown: Shown, document: &impl Serialize) -> Result<(), Failure> {
+pub(crate) fn print_document(shown: Shown, document: &impl Serialize) -> Result<(), Failure> {
     let options = serde_saphyr::ser_options! {
         indent_step: 4,
         compact_list_indent: false,

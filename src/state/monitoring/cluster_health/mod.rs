@@ -2,3 +2,4 @@
 
 pub mod evaluation;
 pub(crate) mod protection;
+mod update;

@@ -1,5 +1,5 @@
 //! Recognizes a heartbeat that only repeats what is stored, as nearly all do. For such a heartbeat,
-//! the rules in [`super::heartbeats`] would change nothing but the times of arrival.
+//! the rules in `observe_heartbeat` would change nothing but the times of arrival.
 
 use std::time::Duration;
 

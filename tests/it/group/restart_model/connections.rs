@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use muster_replica::health::redundancy::{Contact, LinkTable, Voter, check_stop, start_shortfall};
+use muster_replica::health::restarts::redundancy::{
+    Contact, LinkTable, Voter, check_stop, start_shortfall,
+};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

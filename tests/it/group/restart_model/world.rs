@@ -1,10 +1,11 @@
 //! Helm, the `StatefulSet` controllers and the replicas, in steps of simulated time.
 
-use muster_api::Turns;
 use muster_cli::{UpdateCheck, Verdict};
 use muster_log::RestartLease;
-use muster_proto::v1::{GroupHealth, GroupStatus, TakeRestartLeaseRequest};
+use muster_proto::v1::{GroupHealth, GroupStatus};
+use muster_replica::health::restarts::turns::{Rollout, Turns};
 use muster_state::LogTime;
+use muster_views::group_health::Redundancy;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -201,7 +202,7 @@ impl World {
     }
 
     fn turns<'a>(&'a self, group: &'a GroupStatus) -> Turns<'a> {
-        Turns::new(self.lease.as_ref(), group, LogTime::from_seconds(self.now))
+        Redundancy::of(group).into_turns(self.lease.as_ref(), LogTime::from_seconds(self.now))
     }
 
     fn grant(&mut self, lease: RestartLease) {
@@ -428,7 +429,7 @@ impl World {
     }
 
     fn take_lease(&mut self, release: usize, revision: Revision, group: &GroupStatus) -> bool {
-        let request = TakeRestartLeaseRequest {
+        let request = Rollout {
             holder: self.releases[release].name.to_owned(),
             replicas: self.pods_of(release).map(|(_, pod)| pod.name.clone()).collect(),
             pod_revision: format!("{revision:?}"),

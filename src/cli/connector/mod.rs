@@ -1,14 +1,18 @@
-//! `muster connector …`. pachctl has most of these commands below `idp`, where they are implemented.
+//! `muster connector …`. `muster idp` offers those that pachctl has under their names there.
+
+mod check;
+mod delete;
+pub(crate) mod stored;
 
 use clap::Subcommand;
 
+use self::check::Check;
+use self::delete::Deletion;
 use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
-use crate::connector_deletion::Deletion;
 use crate::output::Failure;
-use crate::pachctl::idp::check::Check;
 use crate::pachctl::idp::{self, DocumentArgs, Idp};
 
 /// Connect identity providers, directories and CI platforms.

@@ -11,7 +11,6 @@ use muster_text::parse_error;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::{DocumentArgs, parse_failure, print_document};
 use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
@@ -19,6 +18,7 @@ use crate::client::failures::failure_without_code;
 use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::if_implemented;
+use crate::pachctl::idp::{DocumentArgs, parse_failure, print_document};
 use crate::pachctl::input;
 
 #[derive(Serialize)]
@@ -32,7 +32,7 @@ struct PrintedConnector {
     version: i64,
 }
 
-pub(super) async fn create(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+pub(crate) async fn create(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
     let connector = read(document.read()?).map_err(parse_failure)?;
     let id = connector.id.clone();
     let request = CreateIdpConnectorRequest { connector: Some(connector) };
@@ -42,7 +42,7 @@ pub(super) async fn create(server: &Server, document: &DocumentArgs) -> Result<(
     Ok(())
 }
 
-pub(super) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+pub(crate) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
     let given = document.read()?;
     let has_version = given.as_object().is_some_and(|fields| {
         fields.iter().any(|(key, value)| key.eq_ignore_ascii_case("version") && !value.is_null())
@@ -67,7 +67,7 @@ async fn next_version(server: &Server, id: &str) -> Option<i64> {
     response.ok()?.connector?.config_version.checked_add(1)
 }
 
-pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(), Failure> {
+pub(crate) async fn get(server: &Server, id: String, shown: Shown) -> Result<(), Failure> {
     let request = GetIdpConnectorRequest { id };
     let response = server.call(server.identity().get_idp_connector(request)).await;
     let found =
@@ -85,7 +85,7 @@ pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(),
     )
 }
 
-pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
+pub(crate) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     let request = DeleteIdpConnectorRequest { id: id.clone() };
     let response = server.call(server.identity().delete_idp_connector(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
@@ -107,7 +107,7 @@ struct ConnectorJson<'a> {
     error: Option<&'a String>,
 }
 
-pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
+pub(crate) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
     let request = ListIdpConnectorsRequest {};
     let response = server.call(server.identity().list_idp_connectors(request)).await;
     let found = response.map_err(|status| failure_without_code(&status))?.connectors;

@@ -7,12 +7,13 @@ use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse, Removals};
 use muster_text::escape::escape;
 use serde::Serialize;
 
-use super::{DocumentArgs, connectors, parse_failure};
+use super::stored;
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::directory::format::{RemovalsJson, planned_removals_table, removals_json};
 use crate::output::{self, Failure};
+use crate::pachctl::idp::{DocumentArgs, parse_failure};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("connector").args(["id", "config"]).required(true)))]
@@ -62,7 +63,7 @@ impl Check {
 
 /// Requires `config`: without it, the server would check the stored configuration.
 fn read_with_config(document: &DocumentArgs) -> Result<IdpConnector, Failure> {
-    let connector = connectors::read(document.read()?).map_err(parse_failure)?;
+    let connector = stored::read(document.read()?).map_err(parse_failure)?;
     if connector.config.as_ref().is_none_or(|config| config.fields.is_empty()) {
         return Err(parse_failure("config is missing or empty"));
     }

@@ -8,8 +8,8 @@ use muster_cluster::types::ReplicaId;
 use tokio::time::Instant;
 
 use super::redundancy::{self, Shortfall, Voter};
-use super::{MemberHealth, links};
 use crate::Replica;
+use crate::health::{MemberHealth, links};
 
 struct Evidence {
     me: ReplicaId,

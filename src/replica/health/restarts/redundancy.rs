@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub use muster_cluster::links::{BrokenLink, Contact, Link, LinkFault, LinkTable};
 use muster_hooks::mutant;
 
-use super::ProblemKind;
+use crate::health::ProblemKind;
 
 /// A voter with one of these acknowledges no entries, or will not much longer.
 const DISQUALIFYING: [ProblemKind; 4] =

@@ -1,21 +1,21 @@
-//! Lets replicas take turns to restart where nothing else orders them, as in several Kubernetes clusters.
+//! Takes the lease with which replicas restart in turns where nothing else orders them, as in several
+//! Kubernetes clusters. `muster_replica::health::restarts` decides whose turn it is.
 //!
 //! Whoever wants a turn reads the lease, then observes the replicas, and proposes the next lease. The state
 //! rejects that if somebody else was faster. Nobody has to return the lease, so a dead holder blocks nobody.
-
-mod turns;
 
 use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_log::{GrantRestartLease, Internal, RejectionKind, RestartLease};
 use muster_proto::v1::TakeRestartLeaseRequest;
+use muster_replica::health::restarts::turns::Rollout;
 use muster_replica::{Call, CallError};
 use muster_state::State;
+use muster_views::group_health::Redundancy;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-pub use self::turns::Turns;
 use crate::services::replica::group_status;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -38,9 +38,12 @@ pub(crate) async fn take_for_rollout(
         return Err(Status::invalid_argument("holder and replicas must not be empty"));
     }
 
+    let TakeRestartLeaseRequest { holder, replicas, pod_revision } = rollout.clone();
+    let rollout = Rollout { holder, replicas, pod_revision };
     let now = server.now();
     let group = group_status(server).await;
-    match Turns::new(state.restart_lease(), &group, now).lease_for_rollout(rollout) {
+    match Redundancy::of(&group).into_turns(state.restart_lease(), now).lease_for_rollout(&rollout)
+    {
         Ok(lease) => Ok(grant(server, state, lease).await?),
         Err(obstacle) => Ok(Some(obstacle)),
     }
@@ -81,7 +84,7 @@ async fn take_to_stop(server: &'static ServerContext, name: &str) -> Result<Obst
     let state = server.reader.read_linearizable(Instant::now() + REQUEST_TIMEOUT).await?;
     let now = server.now();
     let group = group_status(server).await;
-    match Turns::new(state.restart_lease(), &group, now).lease_for_stop(name) {
+    match Redundancy::of(&group).into_turns(state.restart_lease(), now).lease_for_stop(name) {
         Ok(lease) => grant(server, &state, lease).await,
         Err(obstacle) => Ok(Some(obstacle)),
     }
