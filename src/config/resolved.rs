@@ -154,6 +154,12 @@ pub struct ListenAddress {
 }
 
 impl Config {
+    /// Whether only this host can connect to the APIs and the pages.
+    pub fn is_private(&self) -> bool {
+        let listeners = [self.grpc_listen, self.login_listen.address, self.identity_listen.address];
+        listeners.iter().chain(&self.shared_listen).all(|address| address.ip().is_loopback())
+    }
+
     /// A drill may have the settings of production. So it must neither find that group nor be found
     /// by it, and must leave its files alone.
     pub(crate) fn isolate_for_drill(&mut self) {

@@ -1,5 +1,6 @@
 //! Without auth, every caller is an administrator. So until auth is active, other hosts can only activate
-//! the server, unless it runs with `--insecure`.
+//! the server, unless it runs with `--insecure`. If it listens for other hosts, that includes callers from
+//! 127.0.0.1, because a sidecar or a relay on this host looks the same.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -48,7 +49,8 @@ pub(crate) async fn require_auth(
     client: Option<IpAddr>,
     is_forwarded: bool,
 ) -> Result<(), Status> {
-    let is_local = client.is_none_or(is_own_host) && !is_forwarded;
+    let is_local =
+        client.is_none_or(|it| is_own_host(it) && server.config.is_private()) && !is_forwarded;
     if is_local || server.config.insecure || server.reader.with_local(|it| it.auth().is_on()) {
         return Ok(());
     }

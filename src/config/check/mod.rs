@@ -331,6 +331,18 @@ impl Check<'_> {
                 self.problem(name, &what);
             }
         }
+
+        // A folder has the same protection as the data directory, but a bucket is on another host.
+        let destination = config.backups.as_ref().map(|backups| &backups.destination);
+        let has_key = [setting::DATA_KEY_FILE, setting::BACKUP_KEY_FILE]
+            .iter()
+            .any(|it| self.text(it).is_some());
+        if matches!(destination, Some(muster_backup::Destination::Bucket { .. })) && !has_key {
+            self.problem(
+                setting::BACKUP_TO,
+                "would store the activation code in plaintext: set --backup-key-file or --data-key-file",
+            );
+        }
     }
 
     /// Detects a key or certificate in a variable that takes a file name, a common mistake in
