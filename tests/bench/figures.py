@@ -247,7 +247,7 @@ def headlines(results: Results) -> str:
     rows = [
         ["figure", "measured"],
         [
-            "one replica for 300 managed clusters and 2,000 users",
+            "one replica of a new installation with 300 clusters and 2,000 users",
             f"{use.peak_mib:.0f} MiB of memory and {use.processor_percent:.0f} % of a core",
         ],
         [

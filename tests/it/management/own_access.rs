@@ -54,7 +54,7 @@ async fn two_users_see_their_own_clusters_and_nothing_of_each_other() {
     )
     .await;
     check("new@x.example", &["tell an administrator", "payroll", "search"], &["repoReader"]).await;
-    assert!(admin.run("access show new@x.example").err.contains("muster access show --mine"));
+    assert!(admin.run("access show new@x.example").err.contains("muster access describe --mine"));
 
     use_token(&admin.cli, ROOT_TOKEN);
     assert!(admin.run("access show").out.contains("user:bob@x.example"), "a reviewer's script");

@@ -13,7 +13,7 @@ const checked = new Set();
 export function checkCommand(text) {
   if (!text.startsWith('muster ') || checked.has(text)) return [];
   checked.add(text);
-  const filled = text.replace(' KIND ', ' slack ').replace(' CLUSTER_URL ', ' https://pachyderm.example ');
+  const filled = text.replace(' KIND ', ' slack ').replace(/ (CLUSTER_)?URL( |$)/, ' https://pachyderm.example ');
   const ran = spawnSync('/bin/sh', ['-c', `${PARSE}\n${filled}`], { env: { MUSTER: muster }, encoding: 'utf8' });
   return ran.status === 0 ? [] : [`${text}: ${ran.stderr}`];
 }

@@ -28,7 +28,7 @@ async function addCluster(site, page) {
   await open(page, 'Clusters', 'Enrollment', 'Create a token');
   await fill(page, { cluster: 'shop', region: 'ap', tier: 'staging', labels: 'team=sales' });
   await press(page, 'Create the token');
-  const enrollmentToken = await page.locator('#instructions code').first().innerText();
+  const enrollmentToken = await page.locator('#instructions code').last().innerText();
   assert.ok((await site.send('muster.v1.Management/Enroll', { ...site.enrollment('shop'), enrollmentToken }, '')).ok);
   await site.sync('shop');
   assert.deepEqual((await describe(site, 'shop')).labels, { team: 'sales' });

@@ -185,10 +185,11 @@ export function managementScenarios(site, pictures) {
       assert.match(await page.getByRole('alert').innerText(), /must be 1 to 1000/);
       await fill(page, { uses: '2' });
       await follow(page, button(page, 'Create the token'));
-      const enrollmentToken = await page.locator('#instructions code').first().innerText();
+      const enrollmentToken = await page.locator('#instructions code').last().innerText();
       assert.deepEqual(await check(page, '/enrollment/token, created', pictures), []);
       const enroll = (id) => site.send('muster.v1.Management/Enroll', { ...site.enrollment(id), enrollmentToken }, '');
-      assert.deepEqual((await (await enroll('guest-1')).json()).labels, { team: 'guests' });
+      const enrolled = await (await enroll('guest-1')).json();
+      assert.deepEqual(enrolled.labels, { team: 'guests' }, JSON.stringify(enrolled));
 
       await follow(page, link(page, 'Done'));
       assert.ok(!(await page.content()).includes(enrollmentToken));

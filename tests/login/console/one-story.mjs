@@ -5,7 +5,7 @@ import http from 'node:http';
 
 import { until } from '../replicas.mjs';
 import { NARROW, check } from './crawl.mjs';
-import { USER, button, checkbox, fill, follow, link, open, row, sees, signInAtProvider, text } from './site.mjs';
+import { USER, button, fill, follow, link, open, row, sees, signInAtProvider, text } from './site.mjs';
 
 export function oneStoryScenarios(site, pictures) {
   const { group, front } = site;
@@ -57,8 +57,7 @@ export function oneStoryScenarios(site, pictures) {
       await inspect(page, '/maintenance, with a schedule');
 
       await follow(page, link(page, 'Edit: patches'));
-      await checkbox(page, 'patched-b').check();
-      await fill(page, { schedule: '0 3 1 * *' });
+      await fill(page, { clusters: 'patched-a, patched-b', schedule: '0 3 1 * *' });
       await follow(page, button(page, 'Save the silence'));
       const preview = await text(page);
       assert.match(preview, /covers 2 clusters\. It gains 1 cluster: patched-b\. It keeps 1 cluster: patched-a/);
@@ -152,11 +151,12 @@ export function oneStoryScenarios(site, pictures) {
       front.only = survivor;
       await Promise.all(others.map((it) => group.kill(it)));
       try {
-        // By then, two heartbeats would be overdue.
+        // By then, the heartbeat's grace of a minute is over.
         await until('an old state', async () => {
+          await page.waitForTimeout(5000);
           await page.goto(`${site.url}/clusters?state=up&text=${id}`);
-          return /\([1-5]\ds ago\)/.test(await text(page));
-        });
+          return /\(1m[1-5]\ds ago\)/.test(await text(page));
+        }, 120_000);
         assert.match(await page.getByRole('row').filter({ hasText: id }).innerText(), /\bUp\b/);
         await inspect(page, '/clusters, without a quorum');
         await page.goto(`${site.url}/cluster?id=${id}`);
