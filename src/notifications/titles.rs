@@ -18,7 +18,7 @@ use crate::summary::Summary;
 const ANY_NAME: &str = "*";
 
 /// The banners of the console and the words of operators for symptoms that are no incident.
-const SYMPTOMS: [(&str, Runbook); 12] = [
+const SYMPTOMS: [(&str, Runbook); 14] = [
     ("Muster has no quorum", LOST_MAJORITY),
     ("This replica has no quorum", LOST_MAJORITY),
     ("No quorum", LOST_MAJORITY),
@@ -29,6 +29,8 @@ const SYMPTOMS: [(&str, Runbook); 12] = [
     ("No one is notified of these incidents", Runbook("MusterNotificationsFailing")),
     ("Your session has ended", NO_LOGIN),
     ("Cannot log in", NO_LOGIN),
+    ("Can't log in", NO_LOGIN),
+    ("Can't login", NO_LOGIN),
     ("Cannot sign in", NO_LOGIN),
     ("Login fails", NO_LOGIN),
 ];

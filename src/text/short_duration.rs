@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn an_age_of_a_few_days_keeps_its_hours() {
-        let ages =
-            [115, 47 * 3600 + 61, 50 * 3600, 95 * 3600].map(|it| format_seconds(rounded_seconds(it)));
+        let ages = [115, 47 * 3600 + 61, 50 * 3600, 95 * 3600]
+            .map(|it| format_seconds(rounded_seconds(it)));
         assert_eq!(ages, ["1m", "47h", "2 days 2h", "3 days"]);
     }
 

@@ -86,11 +86,7 @@ impl ServerContext {
 
     /// The instant for which a state of this `age` is shown. Without a quorum no heartbeat is
     /// stored, so at any later time every cluster would seem to be silent.
-    pub fn time_of(
-        &self,
-        state: &muster_state::State,
-        age: Option<Duration>,
-    ) -> LogTime {
+    pub fn time_of(&self, state: &muster_state::State, age: Option<Duration>) -> LogTime {
         state.time().max(self.now() - age.unwrap_or_default())
     }
 

@@ -61,8 +61,8 @@ pub(crate) async fn require_auth(
         return Ok(());
     }
     Err(ErrorReason::AuthInactive.attach_to(Status::permission_denied(
-        "other hosts can only activate this server until it has auth: run muster license activate, \
-         and muster auth activate --enterprise",
+        "other hosts can only activate this server until it has auth, and so can its own host if it \
+         listens for others: activate the license, and run muster auth activate --enterprise",
     )))
 }
 

@@ -121,10 +121,15 @@ impl incident_server::Incident for IncidentService {
         self.server.monitor.send(call, AcknowledgeIncidents { ids: ids.clone(), note }).await?;
 
         // Only the state after the command shows whether a colleague was first.
-        let state = self.server.reader.local();
+        let after = self.server.reader.local();
         let earlier = ids.into_iter().filter_map(|id| {
-            let principal = state.incidents().get(id)?.acknowledgement()?.principal.clone()?;
-            (principal != caller.name()).then_some(EarlierAcknowledgement { id, principal })
+            let colleague = |state: &State| {
+                let principal = state.incidents().get(id)?.acknowledgement()?.principal.clone();
+                principal.filter(|it| it != caller.name())
+            };
+            let kept = colleague(&after);
+            let replaced = kept.is_none();
+            Some(EarlierAcknowledgement { id, principal: kept.or_else(|| colleague(&state))?, replaced })
         });
         Ok(Response::new(AcknowledgeIncidentsResponse { earlier: earlier.collect() }))
     }

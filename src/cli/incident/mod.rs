@@ -178,15 +178,17 @@ impl Acknowledge {
 
 /// What an acknowledgement of these incidents has done, one sentence for each outcome.
 fn acknowledgement_lines(ids: &[u64], response: &AcknowledgeIncidentsResponse) -> Vec<String> {
-    let is_own = |id: &&u64| response.earlier.iter().all(|it| it.id != **id);
+    let is_own = |id: &&u64| response.earlier.iter().all(|it| it.id != **id || it.replaced);
     let own = match ids.iter().filter(is_own).collect::<Vec<_>>().as_slice() {
         [] => None,
         [id] => Some(format!("acknowledged incident {id}")),
         several => Some(format!("acknowledged {} incidents", several.len())),
     };
     let earlier = response.earlier.iter();
-    let earlier = earlier
-        .map(|it| format!("incident {} was already acknowledged by {}", it.id, it.principal));
+    let earlier = earlier.map(|it| {
+        let result = if it.replaced { ", whose note you have replaced" } else { "" };
+        format!("incident {} was already acknowledged by {}{result}", it.id, it.principal)
+    });
     own.into_iter().chain(earlier).collect()
 }
 

@@ -331,8 +331,10 @@ impl Check<'_> {
                 self.problem(name, &what);
             }
         }
+    }
 
-        // A folder has the same protection as the data directory, but a bucket is on another host.
+    /// A folder has the same protection as the data directory, but a bucket is on another host.
+    fn require_key_for_bucket(&mut self, config: &Config) {
         let destination = config.backups.as_ref().map(|backups| &backups.destination);
         let has_key = [setting::DATA_KEY_FILE, setting::BACKUP_KEY_FILE]
             .iter()
@@ -360,6 +362,7 @@ impl Check<'_> {
         if !config.insecure {
             self.require_encryption(config);
         }
+        self.require_key_for_bucket(config);
 
         let election = config.timers.tick * config.timers.election_ticks * 2;
         if config.replace_after <= election {

@@ -29,6 +29,23 @@ fn only_the_data_folder_is_required_on_loopback() {
 }
 
 #[test]
+fn a_bucket_needs_a_key_even_on_an_insecure_server() {
+    let problems = |destination| {
+        let given = [("data", "d"), ("insecure", "true"), ("backup-to", destination)];
+        check(&given).err().map_or_default(|error| error.to_string())
+    };
+    assert!(problems("s3://bucket").contains("in plaintext"), "{}", problems("s3://bucket"));
+    assert_eq!(problems("backups"), "");
+}
+
+#[test]
+fn only_a_server_on_loopback_is_private() {
+    let is_private = |name, address| check(&[("data", "d"), ("insecure", "true"), (name, address)]).unwrap().is_private();
+    assert!(is_private("grpc-listen", "127.0.0.1:1"));
+    assert!(!is_private("grpc-listen", "0.0.0.0:1") && !is_private("shared-listen", "0.0.0.0:1"));
+}
+
+#[test]
 fn zero_needs_no_unit_and_is_no_request_timeout() {
     let zero = |name| check(&[("data", "/d"), ("insecure", "true"), (name, "0")]);
     assert!(zero("drain-delay").is_ok());

@@ -51,10 +51,7 @@ impl Frame<'_> {
 
     /// When the state was last confirmed, if there is no quorum.
     pub(super) fn known_at(&self) -> Time {
-        let RequestContext { server, state, .. } = self.context;
-        Time::exact(
-            server.reader.max_age().and_then(|age| server.time_of(state, Some(age)).to_proto()),
-        )
+        Time::exact(self.context.shown_time())
     }
 
     pub(super) fn age(&self) -> String {

@@ -1,9 +1,10 @@
 //! The dry run of a form. A change that affects access or alerts is made only after its effects were shown.
 
+use muster_text::format_seconds;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange, SetSilenceRequest};
-use muster_views::effects::{are_close, to_confirm};
+use muster_views::effects::{are_close, clusters_text, to_confirm};
 use muster_views::silences::message::next_starts_text;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -31,16 +32,22 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
     is_new.then_some("The silence covers no further cluster: check the selector")
 }
 
-/// A new schedule is always confirmed, because only its times show whether it means what was intended.
+/// A schedule is always confirmed, because only its times show whether it means what was intended.
 async fn next_starts_line(context: &RequestContext, step: &Step) -> Result<Option<String>, Status> {
     let Step::SetSilence(request) = step else { return Ok(None) };
-    if request.schedule.is_none() && request.time_zone.is_none() {
+    if request.schedule.is_none() && !request.update {
         return Ok(None);
     }
     let request = SetSilenceRequest { dry_run: true, ..request.clone() };
     let result = context.fleet().set_silence(request).await?.into_inner();
-    let starts = result.current.first().map(|it| next_starts_text(it, context.server.now()));
-    Ok(starts.filter(|text| !text.is_empty()).map(|text| format!("The next starts are {text}")))
+    let Some(silence) = result.current.first() else { return Ok(None) };
+    let Some(duration) = silence.duration else { return Ok(None) };
+    Ok(Some(format!(
+        "It silences {} for {} each time. The next starts are {}",
+        clusters_text(result.clusters, &result.ids, 0),
+        format_seconds(duration.seconds.unsigned_abs()),
+        next_starts_text(silence, context.server.now()),
+    )))
 }
 
 impl Plan {

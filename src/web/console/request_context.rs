@@ -20,6 +20,7 @@ use muster_proto::v1::replica_client::ReplicaClient;
 use muster_state::rpcs::Rpc;
 use muster_state::{State, secret};
 use muster_text::shorten;
+use prost_types::Timestamp;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderValue;
 use url::form_urlencoded;
@@ -97,6 +98,12 @@ impl RequestContext {
         } else {
             "This replica has no quorum"
         }
+    }
+
+    /// The instant that the page shows. Without a quorum, that is when the state was last confirmed.
+    pub(super) fn shown_time(&self) -> Option<Timestamp> {
+        let age = if self.has_quorum { None } else { self.server.reader.max_age() };
+        self.server.time_of(&self.state, age).to_proto()
     }
 
     pub(super) fn is_post(&self) -> bool {

@@ -20,7 +20,14 @@ pub(super) const WRITTEN: &str = "backup written and verified";
 pub(super) const FAILURES: &str = "muster_backup_failures_total{operation=\"backup\"}";
 
 pub(super) fn setup(schedule: &str, to: &str, more: &[&str]) -> Setup {
-    Setup::with_flags(&[&["--backup-schedule", schedule, "--backup-to", to], more].concat())
+    let flags = ["--backup-schedule", schedule, "--backup-to", to];
+    Setup::with_flags(&[&flags, key_flags(to), more].concat())
+}
+
+/// A server writes to a bucket only if it has a key.
+fn key_flags(destination: &str) -> &'static [&'static str] {
+    const KEY: &str = concat!("--data-key-file=", env!("CARGO_MANIFEST_DIR"), "/tests/keys/data-key");
+    if destination.contains("://") { &[KEY] } else { &[] }
 }
 
 pub(super) fn list(cli: &Cli, from: &str) -> Vec<String> {

@@ -83,7 +83,7 @@ export function liveScenarios(site) {
       const banner = page.locator('#no-quorum');
       assert.equal(await banner.count(), 0);
       await Promise.all(others.map((it) => group.kill(it)));
-      assert.match(await banner.innerText(), /no quorum\. This page shows the last known state, of .* \(\d+s ago\)/);
+      assert.match(await banner.innerText(), /no quorum\. Pages show the last known state, of .* \(\d+s ago\)/);
       assert.ok(await link(page, 'remembered').isVisible());
 
       await site.visit({ scripts: false, token: site.root }, async (second) => {

@@ -11,7 +11,7 @@ use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, sentence};
 
 pub(super) fn condition(context: &RequestContext, cluster: &Cluster) -> Condition {
-    describe(cluster, context.server.now().to_proto())
+    describe(cluster, context.shown_time())
 }
 
 /// With a capital letter.

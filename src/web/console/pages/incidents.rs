@@ -321,7 +321,9 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
                 ids: open.iter().map(|incident| incident.id).collect(),
                 note: context.get("note").trim().to_owned(),
             };
-            let earlier = context.incident().acknowledge(request).await?.into_inner().earlier;
+            let mut earlier = context.incident().acknowledge(request).await?.into_inner().earlier;
+            // The user has confirmed those that a new note replaces.
+            earlier.retain(|it| !it.replaced);
             let mut sentences = Vec::new();
             if let own @ 1.. = open.len().saturating_sub(earlier.len()) {
                 let own = count(saturating_cast(own), "incident");
