@@ -10,7 +10,7 @@ use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 use muster_system::saturating_cast;
 use muster_text::case;
-use muster_views::audit::{is_read, matches_method};
+use muster_views::audit::{has_equivalent, is_read, matches_method};
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
@@ -81,8 +81,10 @@ fn page(search: &Search, state: &State, request: &ListAuditRequest) -> ListAudit
         Ok(size) => size.min(PAGE_MAX),
     };
     let before = if request.page_token == 0 { u64::MAX } else { request.page_token };
+    let method = if has_equivalent(&request.rpc) { "" } else { &request.rpc };
+    let texts = [&request.principal, &request.resource, &request.request_id, method];
     let mut matching = search
-        .scan(audit.newest_before(before))
+        .scan(audit.search_before(before, &texts))
         .take_while(|record| is_recent_enough(record, request))
         .filter(|record| matches_filters(record, request));
     let records: Vec<AuditRecord> =
@@ -124,11 +126,10 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
             text.contains(part)
         }
     };
-    let is_hidden = request.hide_reads && record.refusal.is_empty() && is_read(&record.rpc);
+    let is_hidden = || request.hide_reads && record.refusal.is_empty() && is_read(&record.rpc);
     let changes = record.roles.iter().flat_map(|roles| &roles.changes);
     let mut holders = changes.flat_map(|change| &change.principals);
     is_outcome
-        && !is_hidden
         && (request.principal.is_empty()
             || case::is_same(&record.principal, &request.principal)
             || (request.match_parts && has(&record.principal, &request.principal)))
@@ -137,6 +138,7 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
         && (has(&record.resource, &request.resource)
             || holders.any(|it| has(it, &request.resource)))
         && !request.until.as_ref().is_some_and(|until| record.time().is_after(until))
+        && !is_hidden()
 }
 
 fn anchor_message(anchor: ChainLink) -> AuditAnchor {

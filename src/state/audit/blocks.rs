@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use imbl::Vector;
+use memchr::memmem::Finder;
 use muster_log::record::Kind;
 use muster_log::{AuditBlock, AuditRecord, AuditRecords};
 use prost::Message as _;
@@ -62,6 +63,17 @@ impl ChainRecords {
         start: usize,
         end: usize,
     ) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + Send + use<> {
+        self.range_with(start, end, Vec::new())
+    }
+
+    /// As [`ChainRecords::range`], for a search that needs all `texts`. Of a block that lacks one, it
+    /// decodes only the first record, which shows how far back in time the search has come.
+    pub(super) fn range_with(
+        &self,
+        start: usize,
+        end: usize,
+        texts: Vec<Finder<'static>>,
+    ) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + Send + use<> {
         let within = move |offset: usize, len: usize| {
             start.saturating_sub(offset).min(len)..end.saturating_sub(offset).min(len)
         };
@@ -76,7 +88,8 @@ impl ChainRecords {
         let numbers = packed.start / BLOCK_RECORDS..packed.end.div_ceil(BLOCK_RECORDS);
         let unpacked = numbers.flat_map(move |number| {
             let wanted = within(offset + number * BLOCK_RECORDS, BLOCK_RECORDS);
-            let records = blocks.get(number).and_then(unpack).unwrap_or_default();
+            let records =
+                blocks.get(number).and_then(|it| unpack_with(it, &texts)).unwrap_or_default();
             records.into_iter().take(wanted.end).skip(wanted.start).map(Arc::new)
         });
         plain(&self.oldest, 0)
@@ -151,9 +164,21 @@ fn pack(records: Vec<AuditRecord>) -> AuditBlock {
 
 /// None if the block is damaged.
 pub fn unpack(block: &AuditBlock) -> Option<Vec<AuditRecord>> {
+    unpack_with(block, &[])
+}
+
+/// `texts` are in lower case. Decoding costs several times as much as this search of the bytes.
+fn unpack_with(block: &AuditBlock, texts: &[Finder<'_>]) -> Option<Vec<AuditRecord>> {
     let (size, compressed) = lz4_flex::block::uncompressed_size(&block.compressed).ok()?;
     let encoded =
         lz4_flex::block::decompress(compressed, size.min(limits::AUDIT_BLOCK_BYTES_MAX)).ok()?;
+    if !texts.is_empty() {
+        let lowercase = encoded.to_ascii_lowercase();
+        if texts.iter().any(|text| text.find(&lowercase).is_none()) {
+            // The first byte is the tag of the field `records`.
+            return Some(vec![AuditRecord::decode_length_delimited(encoded.get(1..)?).ok()?]);
+        }
+    }
     Some(AuditRecords::decode(bytes::Bytes::from(encoded)).ok()?.records)
 }
 
@@ -172,6 +197,17 @@ mod tests {
 
     fn sequences(records: impl Iterator<Item = Arc<AuditRecord>>) -> Vec<u64> {
         records.map(|record| record.sequence).collect()
+    }
+
+    #[test]
+    fn a_search_decodes_only_the_blocks_with_its_text() {
+        let mut chain = ChainRecords::default();
+        for sequence in 1..=2000 {
+            let resource = if sequence == 300 { "user:Ann" } else { "other" }.to_owned();
+            chain.push(Arc::new(AuditRecord { sequence, resource, ..AuditRecord::default() }));
+        }
+        let found = sequences(chain.range_with(0, 768, vec![Finder::new("user:ann")]));
+        assert_eq!(found, [1].into_iter().chain(257..=513).collect::<Vec<_>>());
     }
 
     #[test]

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
+use memchr::memmem::Finder;
 use muster_log::caller::Who;
 use muster_log::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
@@ -155,7 +156,20 @@ impl AuditLog {
 
     /// The records of the chain and the reserve before a sequence number, newest first.
     pub fn newest_before(&self, sequence: u64) -> impl Iterator<Item = Arc<AuditRecord>> {
-        let chain = self.records.range(0, self.count_up_to(sequence.saturating_sub(1)));
+        self.search_before(sequence, &[])
+    }
+
+    /// As [`AuditLog::newest_before`], but may omit records that lack one of the `texts` in any case.
+    pub fn search_before(
+        &self,
+        sequence: u64,
+        texts: &[&str],
+    ) -> impl Iterator<Item = Arc<AuditRecord>> + use<'_> {
+        // The bytes of other letters depend on their case.
+        let texts = texts.iter().filter(|text| !text.is_empty() && text.is_ascii());
+        let texts =
+            texts.map(|text| Finder::new(&text.to_ascii_lowercase()).into_owned()).collect();
+        let chain = self.records.range_with(0, self.count_up_to(sequence.saturating_sub(1)), texts);
         let reserve = self.reserve.records.range(..sequence).map(|(_, record)| Arc::clone(record));
         chain.rev().chain(reserve.rev())
     }

@@ -25,15 +25,21 @@ pub(super) fn method(rpc: &str) -> &str {
     rpc.rsplit('/').next().unwrap_or(rpc)
 }
 
-/// Whether a search for `text`, in lower case, finds the method. A directory locks and unlocks users
-/// through commands with other names.
+/// A directory locks and unlocks users through commands with other names.
+const EQUIVALENTS: [(&str, &str); 2] = [
+    ("RemoveAccess", "/muster.v1.management/lockuser"),
+    ("ReadmitUser", "/muster.v1.management/unlockuser"),
+];
+
+/// Whether a search for `text`, in lower case, finds the method.
 pub fn matches_method(rpc: &str, text: &str) -> bool {
-    let equivalent = match rpc {
-        "RemoveAccess" => "/muster.v1.management/lockuser",
-        "ReadmitUser" => "/muster.v1.management/unlockuser",
-        _ => "",
-    };
-    equivalent.contains(text) || rpc.to_lowercase().contains(text)
+    let is_equivalent = EQUIVALENTS.iter().any(|(name, path)| *name == rpc && path.contains(text));
+    is_equivalent || rpc.to_lowercase().contains(text)
+}
+
+/// Whether a search for `text` also finds methods whose names do not contain it.
+pub fn has_equivalent(text: &str) -> bool {
+    EQUIVALENTS.iter().any(|(_, path)| path.contains(&text.to_lowercase()))
 }
 
 /// Whether it is a read that is recorded because it returns a secret.

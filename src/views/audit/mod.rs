@@ -7,7 +7,7 @@ mod sentence;
 use muster_proto::v1::AuditRecord;
 use muster_text::csv;
 
-pub use self::actions::{is_read, matches_method};
+pub use self::actions::{has_equivalent, is_read, matches_method};
 pub use self::gaps::gap_of_list;
 pub use self::sentence::{change_text, sentence};
 use crate::fleet::rfc3339;

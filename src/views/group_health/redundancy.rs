@@ -259,7 +259,7 @@ mod tests {
             ("corrected without the lease", "wrong", 300, Some(151), Some(200), false),
         ] {
             let (lease, group) = (rollout_of_eu(revision), group([first, second, OLD, OLD, OLD]));
-            let turns = self::turns(Some(&lease), &group, LogTime::from_seconds(seconds));
+            let turns = turns(Some(&lease), &group, LogTime::from_seconds(seconds));
             assert_eq!(
                 turns.lease_for_rollout(&request("us", "new")).is_err(),
                 is_held,

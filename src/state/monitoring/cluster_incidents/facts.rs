@@ -9,7 +9,6 @@ use muster_log::{FleetEventKind, IncidentKind, Severity};
 
 use crate::events::{Closure, Details, Event, Outage, OutageStage, Suppression, non_empty};
 use crate::fleet::Cluster;
-use crate::fleet::health::alarm::{Alarm, Stage};
 use crate::fleet::health::record::LastSilence;
 use crate::fleet::health::status::Status;
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
