@@ -283,9 +283,18 @@ async fn connect_by(
     }
 }
 
+/// Boxed, because each crate that awaits an `async fn` compiles it again, here with all of HTTP/2 and TLS.
+pub(super) fn connect_once<'a>(
+    address: &'a Address,
+    roots: &'a TrustedCertificates,
+    route: Route,
+) -> BoxFuture<'a, Result<Channel, DialError>> {
+    Box::pin(connect_directly_or_by_proxy(address, roots, route))
+}
+
 /// Uses the proxy of the environment. Many hosts have one that is only meant for the internet, so the
 /// direct way is tried as well if the proxy fails or is slow.
-pub(super) async fn connect_once(
+async fn connect_directly_or_by_proxy(
     address: &Address,
     roots: &TrustedCertificates,
     route: Route,

@@ -1,6 +1,7 @@
 //! HTTP client for URLs that administrators configure: without redirects, with limits on time and
 //! size, and without access to link-local and cloud metadata addresses.
 
+use futures::future::BoxFuture;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +88,18 @@ impl HttpClient {
     }
 
     /// Sends a request and returns the response without its body, whatever its status is.
-    pub async fn send(
+    pub fn send(
+        &self,
+        method: Method,
+        url: Url,
+        headers: HeaderMap,
+        body: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Response, HttpError>> {
+        // Boxed, so that only this crate compiles the request.
+        Box::pin(self.send_checked(method, url, headers, body))
+    }
+
+    async fn send_checked(
         &self,
         method: Method,
         url: Url,

@@ -1,5 +1,6 @@
 //! Visits the URL of a Pachyderm cluster as its users would, but without any credential.
 
+use futures::future::BoxFuture;
 use std::error::Error;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -81,7 +82,12 @@ pub fn warning_seconds(lifetime_seconds: i64) -> i64 {
 
 /// Any CA is accepted, because users may trust one that this process does not know. A certificate for
 /// another host name is an error.
-pub async fn visit(address: &Address) -> Result<Visit, String> {
+pub fn visit(address: &Address) -> BoxFuture<'_, Result<Visit, String>> {
+    // Boxed, so that only this crate compiles the connection.
+    Box::pin(visit_in_time(address))
+}
+
+async fn visit_in_time(address: &Address) -> Result<Visit, String> {
     match timeout(TIMEOUT, Box::pin(connect_and_request(address))).await {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(_) => Err(NO_RESPONSE.to_owned()),

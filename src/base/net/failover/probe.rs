@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -75,7 +75,12 @@ pub enum CertificateTrust {
 }
 
 /// Probes all IP addresses at once.
-pub async fn all(address: &Address) -> Vec<AddressProbe> {
+pub fn all(address: &Address) -> BoxFuture<'_, Vec<AddressProbe>> {
+    // Boxed, so that only this crate compiles the connection.
+    Box::pin(probe_all(address))
+}
+
+async fn probe_all(address: &Address) -> Vec<AddressProbe> {
     let unresolved = |reason: String| {
         vec![AddressProbe { socket: None, outcome: Outcome::Silence(reason), chain: Vec::new() }]
     };
