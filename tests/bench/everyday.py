@@ -1,9 +1,11 @@
 """Measures the operations of tests/bench/everyday.sh, and compares their costs in fleets of several sizes.
 
-Usage: everyday.py measure MUSTER SERVER-PID PORT DIRECTORY > CLUSTERS.json
+Usage: everyday.py populate MUSTER USERS PORT DIRECTORY
+       everyday.py measure MUSTER SERVER-PID PORT DIRECTORY > CLUSTERS.json
        everyday.py report CLUSTERS.json…
 """
 
+import http.client
 import json
 import resource
 import shlex
@@ -15,6 +17,7 @@ import urllib.request
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from urllib.parse import urlencode, urljoin, urlsplit
 
 # Each operation runs once in each round, and the median counts. A slow one runs only once.
 ROUNDS = 3
@@ -25,6 +28,9 @@ BUDGET_CLUSTERS = 300
 SIGNIFICANT_SECONDS = 0.02
 GROWTH_TOLERANCE = 1.3
 INCIDENT_WAIT_SECONDS = 60
+RECEIVERS = 20
+PROXY_SECRET = "a-secret-of-the-proxy-0123456789"
+REDIRECT = "http://127.0.0.1:1/callback"
 
 # In the operations, each word such as $CLUSTER is replaced by a value of `prepare`, and $ROUND by the round's number.
 FULL_ACCESS_EXPORTS = ["muster access list --all", "muster access list --all -o csv", "GET /console/review.csv"]
@@ -73,11 +79,17 @@ COMMANDS = [
     "access list --cluster $CLUSTER",
     "access list --findings",
     "access list --role clusterAdmin",
+    "access list --project default",
+    "access list $USER --since 1h",
+    "access list --cluster $CLUSTER --at $NOW",
     "access token list",
+    "user release $LOCKED --dry-run",
     "connector list",
     "directory list",
     "audit list",
     "audit list --resource nowhere",
+    "audit list --principal user:nobody@company.example",
+    "audit list --outcome refused",
     "license describe",
     "license list-clusters",
     "replica list",
@@ -148,13 +160,15 @@ PAGES = [
     "/locks/user?user=$LOCKED",
     "/identity",
     "/access",
+    "/sessions",
     "/replicas",
     "/license",
     "/backups",
     "/checklist",
     "/audit",
     "/audit?resource=nowhere",
-    "/audit.csv",
+    "/audit?principal=nobody",
+    "/audit.csv?resource=nowhere",
     "/docs",
 ]
 OPERATIONS = [
@@ -166,7 +180,9 @@ OPERATIONS = [
 ]
 # These commands have done their work, but report a finding: a difference, or simulated agents that neither confirm
 # a lock nor say when they have read the roles.
-FINDING_CODES = {"doctor": 7, "diff": 1, "user lock": 7, "user unlock": 7, "user describe-lock": 7, "access list": 7}
+FINDING_CODES = {"diff": 1} | dict.fromkeys(
+    ["doctor", "user lock", "user unlock", "user describe-lock", "user release", "access list"], 7
+)
 
 
 class RequestFailed(Exception):
@@ -233,6 +249,46 @@ def read(opener: urllib.request.OpenerDirector, request: urllib.request.Request)
         raise RequestFailed(f"{request.full_url}: {error}: {error.read(300)!r}") from error
 
 
+def populate(client: Client, users: int, port: int, directory: Path) -> None:
+    """Adds receivers, and gives each user of the simulated fleet an account."""
+    for number in range(RECEIVERS):
+        scope = f"--selector bench-team={number} --min-severity critical"
+        client.command(f"receiver create webhook team-{number} http://127.0.0.1:1 {scope}")
+
+    issuer = f"http://127.0.0.1:{port + 25}"
+    proxy = {"emailHeader": "X-Remote-User", "proxySecret": PROXY_SECRET}
+    documents = {
+        "idp set-config": {"issuer": issuer},
+        "connector create": {"id": "company", "name": "Company", "type": "authproxy", "config": proxy},
+        "idp create-client": {"id": "app", "name": "App", "secret": "a secret", "redirect_uris": [REDIRECT]},
+    }
+    for command, document in documents.items():
+        (directory / "document.json").write_text(json.dumps(document))
+        client.command(f"{command} --config {shlex.quote(str(directory / 'document.json'))}")
+
+    connection = http.client.HTTPConnection("127.0.0.1", port + 25)
+    for number in range(users):
+        create_account(connection, issuer, f"bench.user{number}@company.example")
+
+
+def create_account(connection: http.client.HTTPConnection, issuer: str, address: str) -> None:
+    """Signs in as far as the authorization code."""
+    query = {"client_id": "app", "redirect_uri": REDIRECT, "response_type": "code", "scope": "openid email"}
+    url = f"{issuer}/auth?{urlencode(query)}"
+    cookies: list[str] = []
+    while not url.startswith(REDIRECT):
+        parts = urlsplit(url)
+        headers = {"Cookie": "; ".join(cookies), "X-Remote-User": address, "X-Proxy-Secret": PROXY_SECRET}
+        connection.request("GET", f"{parts.path}?{parts.query}", headers=headers)
+        response = connection.getresponse()
+        page = response.read()
+        location = response.getheader("Location")
+        if location is None:
+            raise RequestFailed(f"{address} cannot sign in: {page!r}")
+        cookies += [cookie.partition(";")[0] for cookie in response.headers.get_all("Set-Cookie", [])]
+        url = urljoin(url, location)
+
+
 def prepare(client: Client, directory: Path) -> dict[str, str]:
     """Creates what the operations refer to, and returns the values of their placeholders."""
     # The agents of the first clusters start first, so these have sent a heartbeat.
@@ -255,6 +311,7 @@ def prepare(client: Client, directory: Path) -> dict[str, str]:
         "$INCIDENT": incident,
         "$USER": "bench.user0@company.example",
         "$LOCKED": locked,
+        "$NOW": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "$DIRECTORY": shlex.quote(str(directory)),
     }
 
@@ -263,8 +320,10 @@ def wait_for_incident(client: Client) -> str:
     deadline = time.monotonic() + INCIDENT_WAIT_SECONDS
     while time.monotonic() < deadline:
         incidents = json.loads(client.call("Incident/List {}"))["incidents"]
-        if incidents:
-            return str(incidents[0]["id"])
+        # The others, such as that of the restore, end by themselves.
+        for incident in incidents:
+            if "license" in incident["message"]:
+                return str(incident["id"])
         time.sleep(0.5)
     raise RequestFailed("no incident was opened")
 
@@ -350,6 +409,9 @@ def report(files: list[Path]) -> None:
 
 def main() -> None:
     match sys.argv[1:]:
+        case ["populate", muster, users, port, directory]:
+            token = Path(directory, "token").read_text().strip()
+            populate(Client(muster, int(port), token), int(users), int(port), Path(directory))
         case ["measure", muster, server, port, directory]:
             token = Path(directory, "token").read_text().strip()
             try:

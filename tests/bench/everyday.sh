@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Prints the processor time of each everyday command, JSON call and page of the console, for managed fleets of several
-# sizes. For each 300 clusters there are 2,000 users, with their policies and access reports. One replica with auth
+# sizes. For each 300 clusters there are 2,000 users, with their accounts, policies and access reports. There are also 20
+# receivers, and an audit log of 900,000 logins (or AUDIT_RECORDS=number). One replica with auth
 # answers one request at a time. The simulated agents have stopped by then, so that their load is not counted.
 # Fails if a request fails. Rows that are too slow or grow too fast are only marked, because times vary.
 #
 # Usage: tests/bench/everyday.sh [CLUSTERS …]
-# Needs curl and Python; builds the profile `release` (or uses MUSTER=path).
+# Needs curl and Python; builds the profile `release` (or uses MUSTER=path), and the test program `it`.
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"
@@ -29,14 +30,32 @@ create_fleet() {
   retry "$muster" cluster update --text bench- --region eu --yes
 }
 
+echo "a data key of the bench with enough bytes" >"$work/data-key"
+# The long grace period keeps the fleet healthy after its agents have stopped.
+flags=(--heartbeat-grace 30m --data-key-file "$work/data-key" --no-rate-limits --trusted-proxy 127.0.0.1)
+
+# Restores the replica from its own snapshot, with a year of logins in its audit log.
+fill_audit_log() {
+  "$muster" snapshot save "$work/young.snap" >/dev/null 2>&1
+  stop m0
+  rm -r "$work/m0"
+  SNAPSHOT=$work/young.snap TOKEN=$token RECORDS=${AUDIT_RECORDS:-900000} OUT=$work/old.snap \
+    ${TEST_PROGRAM:-cargo test --quiet --test it --} --ignored backup::large::add_history >/dev/null
+  start_alone 0 "${flags[@]}" --restore "$work/old.snap"
+  wait_ready
+  retry "$muster" restore confirm --yes
+  rm "$work"/{young,old}.snap
+}
+
 results=()
 for clusters in "${sizes[@]}"; do
   echo "measuring $clusters clusters" >&2
-  # The long grace period keeps the fleet healthy after its agents have stopped.
   LICENSE_KEY=$license ENTERPRISE_SECRET=bench ACTIVATE_AUTH=true AUTH_ROOT_TOKEN=$token \
-    start_alone 0 --heartbeat-grace 30m
+    start_alone 0 "${flags[@]}"
   wait_ready
   create_fleet "$clusters"
+  python3 tests/bench/everyday.py populate "$muster" "$((clusters * 2000 / 300))" "$port" "$work"
+  fill_audit_log
 
   results+=("$work/$clusters.json")
   python3 tests/bench/everyday.py measure "$muster" "${pids[m0]}" "$port" "$work" >"${results[-1]}"

@@ -129,7 +129,11 @@ impl incident_server::Incident for IncidentService {
             };
             let kept = colleague(&after);
             let replaced = kept.is_none();
-            Some(EarlierAcknowledgement { id, principal: kept.or_else(|| colleague(&state))?, replaced })
+            Some(EarlierAcknowledgement {
+                id,
+                principal: kept.or_else(|| colleague(&state))?,
+                replaced,
+            })
         });
         Ok(Response::new(AcknowledgeIncidentsResponse { earlier: earlier.collect() }))
     }

@@ -40,7 +40,9 @@ fn a_bucket_needs_a_key_even_on_an_insecure_server() {
 
 #[test]
 fn only_a_server_on_loopback_is_private() {
-    let is_private = |name, address| check(&[("data", "d"), ("insecure", "true"), (name, address)]).unwrap().is_private();
+    let is_private = |name, address| {
+        check(&[("data", "d"), ("insecure", "true"), (name, address)]).unwrap().is_private()
+    };
     assert!(is_private("grpc-listen", "127.0.0.1:1"));
     assert!(!is_private("grpc-listen", "0.0.0.0:1") && !is_private("shared-listen", "0.0.0.0:1"));
 }

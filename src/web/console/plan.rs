@@ -1,9 +1,9 @@
 //! The dry run of a form. A change that affects access or alerts is made only after its effects were shown.
 
-use muster_text::format_seconds;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange, SetSilenceRequest};
+use muster_text::format_seconds;
 use muster_views::effects::{are_close, clusters_text, to_confirm};
 use muster_views::silences::message::next_starts_text;
 use prost::Message as _;

@@ -26,7 +26,8 @@ pub(super) fn setup(schedule: &str, to: &str, more: &[&str]) -> Setup {
 
 /// A server writes to a bucket only if it has a key.
 fn key_flags(destination: &str) -> &'static [&'static str] {
-    const KEY: &str = concat!("--data-key-file=", env!("CARGO_MANIFEST_DIR"), "/tests/keys/data-key");
+    const KEY: &str =
+        concat!("--data-key-file=", env!("CARGO_MANIFEST_DIR"), "/tests/keys/data-key");
     if destination.contains("://") { &[KEY] } else { &[] }
 }
 
@@ -75,7 +76,7 @@ async fn change_leaders(replicas: &mut Replicas, cli: &Cli, to: &str) {
 
 /// Restores a backup to a new replica.
 fn restore(cli: &Cli, from: &str, backup: &str) -> Replicas {
-    let setup = Setup { env: cli.environment().to_vec(), ..Setup::default() };
+    let setup = Setup { env: cli.environment().to_vec(), ..Setup::with_flags(key_flags(from)) };
     let mut restored = Replicas::prepare(1, setup);
     restored.restore(0, &["--restore", backup, "--restore-from", from]);
     restored

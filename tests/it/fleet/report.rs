@@ -106,7 +106,7 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
     }
     let csv = run(&cli, "cluster report -o csv");
     assert!(csv.contains("\nc,HEALTHY,,,'=1+1,true,"), "{csv}");
-    assert!(csv.ends_with("\nunheard,PENDING,,,unknown,true,,,,,,,,\n"), "{csv}");
+    assert!(csv.ends_with("\nunheard,PENDING,,,unknown,true,,,,,,,,,unknown\n"), "{csv}");
     assert_eq!(run(&cli, "cluster report --state pending -o csv").lines().count(), 2);
 
     let mut api = FleetClient::new(client.channel.clone());

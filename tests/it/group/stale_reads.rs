@@ -100,7 +100,10 @@ async fn stale_reads_need_no_quorum_and_report_their_age() {
     assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
     assert!(String::from_utf8_lossy(&listed.stdout).contains("grpc://a:1"));
     let notes = String::from_utf8_lossy(&listed.stderr);
-    assert!(notes.contains("this response may be") && notes.contains("ms old"), "{notes}");
+    assert!(
+        notes.contains("this response may be") && notes.contains("last known state, of 20"),
+        "{notes}"
+    );
 
     replicas.process(1).signal("-CONT");
     replicas.process(2).signal("-CONT");

@@ -180,7 +180,10 @@ async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
     admin.write("all.json", &file.to_string());
     let plan = admin.ok("apply -f all.json");
     let effects: Vec<_> = plan.lines().filter(|line| line.starts_with('*')).collect();
-    assert_eq!(effects, ["* Receiver chat gets no new incidents of 1 cluster: b"]);
+    assert_eq!(
+        effects,
+        ["* Receiver chat gets no new incidents of 1 cluster: b. It keeps 1 cluster: a"]
+    );
 
     admin.with_roles("licenseAdmin", || {
         admin.fails("receiver delete chat --dry-run", 1, "not authorized");
