@@ -191,28 +191,32 @@ fn of_cluster(
     let past = || changes.iter().filter_map(|it| it.fact.as_ref());
     let is_member = |fact: &AccessFact| fact.kind() == Kind::Member;
     let named = filter.principals().filter(|_| !filter.names_resource() && !filter.names_group());
-    let mut present = match (report, named) {
-        (Some(report), Some(principals)) => {
-            let earlier = past()
-                .filter(|it| is_member(it) && filter.admits_principal(&it.principal))
-                .map(|it| it.name.as_str());
-            let groups: Vec<String> =
-                earlier.chain(fleet.next_members.keys().copied()).map(str::to_owned).collect();
-            report.excerpt(principals, &groups)
-        }
+    // Of named users, only the groups count in which they are or were members.
+    let mut own_groups = named.map(|_| {
+        let earlier = past()
+            .filter(|it| is_member(it) && filter.admits_principal(&it.principal))
+            .map(|it| it.name.as_str());
+        earlier.chain(fleet.next_members.keys().copied()).map(str::to_owned).collect::<Vec<_>>()
+    });
+    let mut present = match (report, named.zip(own_groups.as_ref())) {
+        (Some(report), Some((principals, groups))) => report.excerpt(principals, groups),
         (report, _) => report.map_or_default(AccessReport::outline),
     };
+    if let Some(groups) = &mut own_groups {
+        groups.extend(present.members.iter().flat_map(|member| member.groups.iter().cloned()));
+    }
 
     let resources = present.bindings.iter().map(|it| (it.project.as_str(), it.repo.as_str()));
     let places =
         filter.places(resources.chain(past().map(|it| (it.project.as_str(), it.repo.as_str()))));
     let admits_role = |fact: &AccessFact| {
-        let applies = places
-            .as_ref()
-            .is_some_and(|it| filter.admits_resource(it, &fact.project, &fact.repo, &fact.role));
-        applies
-            && (fact.principal.starts_with(GROUP_PREFIX)
-                || filter.admits_principal(&fact.principal))
+        let is_wanted = if fact.principal.starts_with(GROUP_PREFIX) {
+            own_groups.as_ref().is_none_or(|groups| groups.contains(&fact.principal))
+        } else {
+            filter.admits_principal(&fact.principal)
+        };
+        let applies = |it| filter.admits_resource(it, &fact.project, &fact.repo, &fact.role);
+        places.as_ref().is_some_and(applies) && is_wanted
     };
     let mut holding: Vec<AccessFact> =
         present.bindings.iter().flat_map(facts::of_binding).filter(admits_role).collect();

@@ -358,7 +358,7 @@ fn a_project_has_the_roles_of_its_cluster_and_the_history_says_what_it_lacks() {
     assert!(since(&world, start, "pay").gaps[0].detail.contains("Muster was down"));
 }
 
-/// Run it with `--release --ignored --nocapture`.
+/// Run it with `--release --ignored --nocapture` on an idle machine. It takes several minutes.
 #[test]
 #[ignore = "a benchmark"]
 fn size_and_speed_after_400_days() {
