@@ -7,6 +7,7 @@ use muster_base::net::address::Address;
 use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
 use muster_base::net::failover::{Found, KnownReplicas, ServerChannel};
 use muster_base::net::metadata::{TOKEN, WARNINGS};
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_pachyderm::admin_v2::ClusterInfo;
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
@@ -26,6 +27,7 @@ use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::provider_client::ProviderClient;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_proto::v1::restore_client::RestoreClient;
+use muster_state::LogTime;
 use prost::bytes::Bytes;
 use tokio::time::Instant;
 use tonic::client::Grpc;
@@ -411,7 +413,7 @@ fn print_notices(metadata: &MetadataMap) {
     static AGE: std::sync::Once = std::sync::Once::new();
     let age = metadata.get(STALENESS_KEY).and_then(|age| age.to_str().ok());
     if let Some(age) = age.and_then(|age| muster_text::go_duration::parse(age).ok()) {
-        let known_at = std::time::SystemTime::now().checked_sub(age).map(Into::into);
+        let known_at = (LogTime::from_micros(SystemClock.now().0) - age).to_proto();
         AGE.call_once(|| {
             output::write_stderr_line(&format!(
                 "this response may be {} old: it shows the last known state, of {}",

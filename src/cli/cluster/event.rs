@@ -16,7 +16,7 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
     let mut table = Table::of(events)
         .column("TIME", |it| whole_seconds(it.time.as_ref()))
         .column("TYPE", |it| &it.r#type)
-        .column("NOTIFICATION", |it| notification(it));
+        .column("NOTIFICATION", notification);
     if format == FleetFormat::Wide {
         table = table
             .column("ID", |it| &it.id)

@@ -136,7 +136,7 @@ fn the_start_of_an_outage_shows_what_it_has_notified() {
     let events = replica.state.events();
     let mut stages = events.of_cluster("a").filter(|it| it.details.outage().is_some());
     let start = stages.next().unwrap();
-    let page = stages.last().unwrap();
+    let page = stages.next_back().unwrap();
     assert_eq!((start.incident, page.severity), (None, muster_log::Severity::Critical));
 
     let shown = events.with_later_stages(start);
