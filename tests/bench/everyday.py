@@ -179,9 +179,10 @@ OPERATIONS = [
     *FULL_ACCESS_EXPORTS,
 ]
 # These commands have done their work, but report a finding: a difference, or simulated agents that neither confirm
-# a lock nor say when they have read the roles.
+# a lock nor say when they have read the roles. After the restore, the clock is also behind the group's time for a
+# while.
 FINDING_CODES = {"diff": 1} | dict.fromkeys(
-    ["doctor", "user lock", "user unlock", "user describe-lock", "user release", "access list"], 7
+    ["status", "replica list", "doctor", "user lock", "user unlock", "user describe-lock", "user release", "access list"], 7
 )
 
 

@@ -44,8 +44,6 @@ fill_audit_log() {
   start_alone 0 "${flags[@]}" --restore "$work/old.snap"
   wait_ready
   retry "$muster" restore confirm --yes
-  # A restore advances the time of the group, which is degraded until the clock has caught up.
-  "$muster" status --wait 3m >/dev/null 2>&1
   rm "$work"/{young,old}.snap
 }
 
