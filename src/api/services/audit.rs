@@ -6,8 +6,8 @@ use muster_proto::v1::{
     ExportAuditRequest, ExportAuditResponse, ListAuditRequest, ListAuditResponse, audit_server,
 };
 use muster_state::State;
-use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
+use muster_state::audit::{AuditLog, BlockFilter};
 use muster_system::saturating_cast;
 use muster_text::case;
 use muster_views::audit::{has_equivalent, is_read, matches_method};
@@ -83,8 +83,9 @@ fn page(search: &Search, state: &State, request: &ListAuditRequest) -> ListAudit
     let before = if request.page_token == 0 { u64::MAX } else { request.page_token };
     let method = if has_equivalent(&request.rpc) { "" } else { &request.rpc };
     let texts = [&request.principal, &request.resource, &request.request_id, method];
+    let filter = BlockFilter::new(&texts, request.outcome() == AuditOutcome::Refused);
     let mut matching = search
-        .scan(audit.search_before(before, &texts))
+        .scan(audit.search_before(before, filter))
         .take_while(|record| is_recent_enough(record, request))
         .filter(|record| matches_filters(record, request));
     let records: Vec<AuditRecord> =

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use imbl::Vector;
-use memchr::memmem::Finder;
 use muster_log::record::Kind;
 use muster_log::{AuditBlock, AuditRecord, AuditRecords};
 use prost::Message as _;
 
+use super::search::BlockFilter;
 use crate::limits;
 use crate::snapshot::RecordChunks;
 
@@ -63,16 +63,16 @@ impl ChainRecords {
         start: usize,
         end: usize,
     ) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + Send + use<> {
-        self.range_with(start, end, Vec::new())
+        self.range_with(start, end, BlockFilter::default())
     }
 
-    /// As [`ChainRecords::range`], for a search that needs all `texts`. Of a block that lacks one, it
+    /// As [`ChainRecords::range`], for a search. Of a block that the filter rules out, it
     /// decodes only the first record, which shows how far back in time the search has come.
     pub(super) fn range_with(
         &self,
         start: usize,
         end: usize,
-        texts: Vec<Finder<'static>>,
+        filter: BlockFilter,
     ) -> impl DoubleEndedIterator<Item = Arc<AuditRecord>> + Send + use<> {
         let within = move |offset: usize, len: usize| {
             start.saturating_sub(offset).min(len)..end.saturating_sub(offset).min(len)
@@ -89,7 +89,7 @@ impl ChainRecords {
         let unpacked = numbers.flat_map(move |number| {
             let wanted = within(offset + number * BLOCK_RECORDS, BLOCK_RECORDS);
             let records =
-                blocks.get(number).and_then(|it| unpack_with(it, &texts)).unwrap_or_default();
+                blocks.get(number).and_then(|it| unpack_with(it, &filter)).unwrap_or_default();
             records.into_iter().take(wanted.end).skip(wanted.start).map(Arc::new)
         });
         plain(&self.oldest, 0)
@@ -164,20 +164,16 @@ fn pack(records: Vec<AuditRecord>) -> AuditBlock {
 
 /// None if the block is damaged.
 pub fn unpack(block: &AuditBlock) -> Option<Vec<AuditRecord>> {
-    unpack_with(block, &[])
+    unpack_with(block, &BlockFilter::default())
 }
 
-/// `texts` are in lower case. Decoding costs several times as much as this search of the bytes.
-fn unpack_with(block: &AuditBlock, texts: &[Finder<'_>]) -> Option<Vec<AuditRecord>> {
+fn unpack_with(block: &AuditBlock, filter: &BlockFilter) -> Option<Vec<AuditRecord>> {
     let (size, compressed) = lz4_flex::block::uncompressed_size(&block.compressed).ok()?;
     let encoded =
         lz4_flex::block::decompress(compressed, size.min(limits::AUDIT_BLOCK_BYTES_MAX)).ok()?;
-    if !texts.is_empty() {
-        let lowercase = encoded.to_ascii_lowercase();
-        if texts.iter().any(|text| text.find(&lowercase).is_none()) {
-            // The first byte is the tag of the field `records`.
-            return Some(vec![AuditRecord::decode_length_delimited(encoded.get(1..)?).ok()?]);
-        }
+    if !filter.may_match(&encoded) {
+        // The first byte is the tag of the field `records`.
+        return Some(vec![AuditRecord::decode_length_delimited(encoded.get(1..)?).ok()?]);
     }
     Some(AuditRecords::decode(bytes::Bytes::from(encoded)).ok()?.records)
 }
@@ -200,14 +196,20 @@ mod tests {
     }
 
     #[test]
-    fn a_search_decodes_only_the_blocks_with_its_text() {
+    fn a_search_decodes_only_the_blocks_that_may_match() {
         let mut chain = ChainRecords::default();
         for sequence in 1..=2000 {
             let resource = if sequence == 300 { "user:Ann" } else { "other" }.to_owned();
-            chain.push(Arc::new(AuditRecord { sequence, resource, ..AuditRecord::default() }));
+            let refusal = if sequence == 600 { "denied" } else { "" }.to_owned();
+            let record = AuditRecord { sequence, resource, refusal, ..AuditRecord::default() };
+            chain.push(Arc::new(record));
         }
-        let found = sequences(chain.range_with(0, 768, vec![Finder::new("user:ann")]));
-        assert_eq!(found, [1].into_iter().chain(257..=513).collect::<Vec<_>>());
+        let search = |texts, needs_refusal| {
+            sequences(chain.range_with(0, 768, BlockFilter::new(texts, needs_refusal)))
+        };
+        assert_eq!(search(&["USER:ann"], false), Vec::from_iter([1].into_iter().chain(257..=513)));
+        assert_eq!(search(&[], true), Vec::from_iter([1, 257].into_iter().chain(513..=768)));
+        assert_eq!(search(&["user:ann"], true), [1, 257, 513]);
     }
 
     #[test]

@@ -17,13 +17,13 @@ pub(crate) mod class;
 pub(super) mod command_records;
 mod records;
 mod reserve;
+mod search;
 mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use memchr::memmem::Finder;
 use muster_log::caller::Who;
 use muster_log::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
@@ -38,6 +38,7 @@ use self::chain::ChainLink;
 use self::class::{RecordClass, is_read, stated_class};
 use self::command_records::RecordPolicy;
 use self::reserve::{Reserve, is_change};
+pub use self::search::BlockFilter;
 use crate::access::AccessRule;
 use crate::auth::AuthState;
 use crate::auth::principal::Principal;
@@ -156,20 +157,17 @@ impl AuditLog {
 
     /// The records of the chain and the reserve before a sequence number, newest first.
     pub fn newest_before(&self, sequence: u64) -> impl Iterator<Item = Arc<AuditRecord>> {
-        self.search_before(sequence, &[])
+        self.search_before(sequence, BlockFilter::default())
     }
 
-    /// As [`AuditLog::newest_before`], but may omit records that lack one of the `texts` in any case.
+    /// As [`AuditLog::newest_before`], but may omit records that the filter rules out.
     pub fn search_before(
         &self,
         sequence: u64,
-        texts: &[&str],
+        filter: BlockFilter,
     ) -> impl Iterator<Item = Arc<AuditRecord>> + use<'_> {
-        // The bytes of other letters depend on their case.
-        let texts = texts.iter().filter(|text| !text.is_empty() && text.is_ascii());
-        let texts =
-            texts.map(|text| Finder::new(&text.to_ascii_lowercase()).into_owned()).collect();
-        let chain = self.records.range_with(0, self.count_up_to(sequence.saturating_sub(1)), texts);
+        let end = self.count_up_to(sequence.saturating_sub(1));
+        let chain = self.records.range_with(0, end, filter);
         let reserve = self.reserve.records.range(..sequence).map(|(_, record)| Arc::clone(record));
         chain.rev().chain(reserve.rev())
     }
