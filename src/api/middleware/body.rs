@@ -96,7 +96,13 @@ async fn receive(
     while !body.is_end_stream()
         && let Some(frame) = body.frame().await.transpose()?
     {
-        content.extend_from_slice(&frame.into_data().unwrap_or_default());
+        let data = frame.into_data().unwrap_or_default();
+        // Nearly all requests arrive in one small frame, which needs no copy.
+        if content.is_empty() && body.is_end_stream() && data.len() <= REQUEST_BYTES_MAX {
+            return checked(data, &sender, limit).await;
+        }
+
+        content.extend_from_slice(&data);
         held.reserve(content.len())?;
         if content.len() > REQUEST_BYTES_MAX + PREFIX_BYTES {
             let limit = match limit {
@@ -109,11 +115,19 @@ async fn receive(
         }
     }
 
-    let content = content.freeze();
+    checked(content.freeze(), &sender, limit).await
+}
+
+/// The complete body, decompressed, if its fields are within their limits.
+async fn checked(
+    content: Bytes,
+    sender: &RequestInfo<'_>,
+    limit: Option<usize>,
+) -> Result<Bytes, Status> {
     let content = match Content::parse(sender.headers, &content, Gzip::Accepted)? {
         Content::Plain(_) => content,
         // Boxed, because it is large and rare.
-        Content::Compressed(message) => Box::pin(decompress(&message, &sender, limit)).await?,
+        Content::Compressed(message) => Box::pin(decompress(&message, sender, limit)).await?,
     };
     sender.check_fields(&content)?;
     Ok(content)

@@ -128,8 +128,8 @@ impl Cluster {
         // Comparing with an empty `String` is slow on some processors.
         let is_same =
             |old: &str, new: &str| if new.is_empty() { old.is_empty() } else { old == new };
-        let old = self.texts.unpack();
-        is_same(old.version, version) && is_same(old.client_id, client_id)
+        let [old_version, old_client_id] = self.texts.version_and_client();
+        is_same(old_version, version) && is_same(old_client_id, client_id)
     }
 
     /// Empty = none. Operators take precedence over the agent.

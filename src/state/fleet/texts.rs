@@ -36,17 +36,9 @@ impl Texts<'_> {
 }
 
 impl PackedTexts {
-    #[inline]
     pub(crate) fn unpack(&self) -> Texts<'_> {
         let mut rest = &*self.0;
-        let mut next = || {
-            let more = rest.bytes().take_while(|byte| *byte == MORE).count();
-            let length = more * usize::from(MORE) + usize::from(*rest.as_bytes().get(more)?);
-            let (text, after) = rest.get(more + 1..)?.split_at_checked(length)?;
-            rest = after;
-            Some(text)
-        };
-        let mut next = || next().unwrap_or_default();
+        let mut next = || take_text(&mut rest).unwrap_or_default();
         Texts {
             version: next(),
             client_id: next(),
@@ -55,6 +47,20 @@ impl PackedTexts {
             deployment_id: next(),
         }
     }
+
+    /// The first two texts, which each heartbeat is compared with.
+    pub(crate) fn version_and_client(&self) -> [&str; 2] {
+        let mut rest = &*self.0;
+        [(); 2].map(|()| take_text(&mut rest).unwrap_or_default())
+    }
+}
+
+fn take_text<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    let more = rest.bytes().take_while(|byte| *byte == MORE).count();
+    let length = more * usize::from(MORE) + usize::from(*rest.as_bytes().get(more)?);
+    let (text, after) = rest.get(more + 1..)?.split_at_checked(length)?;
+    *rest = after;
+    Some(text)
 }
 
 impl fmt::Debug for PackedTexts {

@@ -13,10 +13,10 @@ pub use log_writer::LogGuard;
 use log_writer::LogQueue;
 pub use metric_table::{METRICS, Metric, MetricKind};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+use tracing_subscriber::{Registry, fmt, reload};
 
 use super::clock::{Clock as _, SystemClock};
 
@@ -42,7 +42,7 @@ impl LogOptions {
     pub fn validate_level(level: &str) -> Result<(), String> {
         // A single word that is not a level would be taken as a module name, and disable all other
         // logs.
-        for word in level.split(',').map(str::trim).filter(|word| !word.contains(['=', '['])) {
+        for word in level.split(',').map(str::trim).filter(|word| !word.contains('=')) {
             if word.parse::<LevelFilter>().is_err() {
                 return Err(format!(
                     "{word:?} is not a level: use error, warn, info, debug, trace or off, or a \
@@ -50,7 +50,7 @@ impl LogOptions {
                 ));
             }
         }
-        EnvFilter::try_new(level).map(drop).map_err(|error| error.to_string())
+        targets(level).map(drop).map_err(|error| error.to_string())
     }
 }
 
@@ -79,7 +79,7 @@ pub enum TelemetryError {
 /// Changes the level of the log, and reads its last lines. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct LogControl {
-    filter: reload::Handle<EnvFilter, Registry>,
+    filter: reload::Handle<Targets, Registry>,
     lines: LogQueue,
 }
 
@@ -128,11 +128,16 @@ fn is_stderr_the_journal() -> bool {
     stderr.is_ok_and(|stderr| journal == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
-fn filter(level: &str) -> Result<EnvFilter, TelemetryError> {
+fn filter(level: &str) -> Result<Targets, TelemetryError> {
     // The HTTP server logs the start of each of its threads. Without free file descriptors it logs
     // an error twice a second; the API's listener logs the same once a minute.
     let fixed = format!("actix_server=warn,actix_server::accept=off,{RELOAD_TARGET}=info");
-    EnvFilter::try_new(format!("{fixed},{}", aliases::resolve(level))).map_err(log_error)
+    targets(&format!("{fixed},{}", aliases::resolve(level))).map_err(log_error)
+}
+
+fn targets(text: &str) -> Result<Targets, ParseError> {
+    let directives = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    directives.collect::<Vec<_>>().join(",").parse()
 }
 
 fn log_error(error: impl std::fmt::Display) -> TelemetryError {
