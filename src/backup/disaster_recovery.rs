@@ -1,5 +1,15 @@
 //! Disaster recovery on the data of stopped replicas: verify or restore a snapshot, or start a new
 //! group from one surviving replica.
+//!
+//! A restore or recovery creates a new group with one voter.
+//!
+//! - Index, term and log time continue from the previous group, with a margin of 2^35 entries, 1024
+//!   terms and 10 s. Clients therefore never see them decrease, and expired tokens stay expired.
+//! - The file `identity` is written last, so an interrupted command leaves a directory from which
+//!   no replica starts.
+//! - `force-new-group` applies even uncommitted entries, because the lost majority may have
+//!   acknowledged them. It also increases the group's *epoch*. The new group rejects the replicas
+//!   of its predecessors, so that they cannot continue the old group.
 
 use std::collections::BTreeMap;
 use std::io::Read;

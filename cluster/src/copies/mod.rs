@@ -13,6 +13,24 @@
 //!
 //! These rules have no IO, so that the simulator runs them, too. `net/start_check.rs` asks the
 //! questions. Times are those of a monotonic clock, since any fixed moment.
+//!
+//! The rules, each with its reason:
+//!
+//! - Each process has a random ID. Before it participates in Raft, it queries all recorded and
+//!   configured peer addresses, including its own, for another process of the same replica. Two
+//!   copies can have the same incarnation, and may have their own addresses.
+//! - If a running process of the same replica answers, the directory is marked as a copy. Without
+//!   the mark, the copy would take over while its original restarts.
+//! - Each replica tells its peers up to which index its log is committed and synced. They reject
+//!   the replica if its log later ends before that index. A crash never loses synced entries, so a
+//!   shorter log must come from an older copy of the disk.
+//! - An incarnation is at least the Unix time of its start. An old disk would otherwise repeat the
+//!   request IDs of later starts.
+//! - Without a leader, a replica lets a peer with more committed entries campaign first. Volume
+//!   snapshots are taken at slightly different times, so the replicas with older data could
+//!   otherwise elect one of themselves.
+//! - A replica stops if it has a committed entry that the leader lacks. The replica would otherwise
+//!   continue with another history, and may have the only current data.
 
 mod known;
 mod newcomers;

@@ -2,6 +2,16 @@
 //!
 //! An admitted newcomer receives the whole state, and applies its configuration to the group. So a
 //! copy of an installation must not be admitted while the member is running or merely restarting.
+//!
+//! For an automatic join, the replica that receives the request first confirms that the group has a
+//! quorum. It then waits until the member with the newcomer's name has been silent for
+//! `--replace-after`.
+//!
+//! A replica keeps its outdated data until it is admitted, because if the group has lost its
+//! quorum, that data may be the newest remaining copy.
+//!
+//! The leader removes a learner that has not finished joining, and has been silent for five times
+//! `--replace-after`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

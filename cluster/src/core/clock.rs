@@ -6,6 +6,13 @@
 //! A new leader continues from the time that the previous one sent. After a restart of the whole
 //! group the downtime is unknown: the median applies immediately, unless it is more than
 //! [`MAX_STEP`] ahead, which an operator must accept.
+//!
+//! - If the clocks are behind log time, it runs at half speed.
+//! - If they differ from it by more than a day, it advances with the monotonic clock alone.
+//! - If they stay ahead for 10 minutes, as after a suspension of the machines, it jumps to their
+//!   median.
+//! - In an idle group, the leader writes the time to the log once a day, so that a restart does not
+//!   mistake idle time for downtime.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,14 @@
 //!
 //! They change when entries are sent, not when the applier reports them as applied. Snapshots are
 //! requested in the same order, so these values always match the snapshot's state.
+//!
+//! A follower learns that a change is committed one message later than the leader, and only then
+//! uses the new voters. Until that moment, the group tolerates only the failures that both the old
+//! and the new voters tolerate.
+//!
+//! A removed replica must not stop too early. Suppose that `a` and `b` are the only voters, and `a`
+//! is removed. Until `b` knows that the removal is committed, `b` needs the vote of `a` to become
+//! leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
