@@ -145,9 +145,11 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
     let begin = chunks.iter().position(is_summary).ok_or("the snapshot contains no state")?;
 
     let own = |record: &Record| {
-        // A restore records the time whose changes it has lost, and a start adds a gap.
+        // A restore records the time whose changes it has lost, and a start adds a gap. The history of
+        // access grows by itself.
         if let Some(Kind::Management(records)) = &record.kind {
-            return !records.lost.is_empty() || !records.gaps.is_empty();
+            let is_history = records.history.is_some() || !records.history_parts.is_empty();
+            return is_history || !records.lost.is_empty() || !records.gaps.is_empty();
         }
         matches!(
             record.kind,
