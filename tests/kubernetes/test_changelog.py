@@ -35,12 +35,15 @@ def test_nobody_loses_access_in_the_upgrade_or_the_rollback(cluster, provider, r
     assert_access(release, RELEASED)
 
     release.chart = CHART
-    release.values["image"] = current
-    findings = release.refused_upgrade(upgrade={"timeout": "5s"})
+    findings = release.refused_upgrade(image=current, upgrade={"timeout": "5s"})
     assert PIPELINE in findings and "trustAddresses" in findings, findings
 
     # The rows of the changelog for declared roles, for `insecureSkipEmailVerified` and for `apply`.
     release.values["auth"]["roleBindings"][PIPELINE] = ["clusterAdmin"]
+    release.chart = "deploy/helm/muster"
+    release.upgrade()
+    revision = json.loads(release.run("helm", "status", "muster", "--output=json"))["version"]
+
     connector["config"]["trustAddresses"] = True
     release.write("connectors.yaml", yaml.dump([connector]))
     release.kubectl("create", "secret", "generic", "muster-login-2", "--from-file=upstream-idps=connectors.yaml")
@@ -50,12 +53,13 @@ def test_nobody_loses_access_in_the_upgrade_or_the_rollback(cluster, provider, r
     exported.get("clients", {}).pop("pachd", None)
     release.write("fleet.yaml", yaml.dump(exported))
 
-    release.upgrade()
+    release.chart = CHART
+    release.upgrade(image=current)
     assert reported(release, "version") == {VERSION}
     assert reported(release, "feature_level") == {RELEASED_LEVEL}
     assert_access(release)
 
-    rollback = release.attempt(*release.helm("rollback", "muster", "1"))
+    rollback = release.attempt(*release.helm("rollback", "muster", str(revision)))
     assert rollback.returncode == 0, rollback.stderr + release.log(CHECK)
     release.wait_rollout()
     assert reported(release, "version") == released_versions
