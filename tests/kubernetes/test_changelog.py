@@ -119,4 +119,5 @@ def assert_access(release, program=None):
     default, *arguments = release.command("apply", "--file=fleet.yaml", "--prune", "--yes")
     arguments[arguments.index("installation/root-token")] = "pipeline-token"
     output = release.run(program or default, *arguments)
-    assert re.search(r"No changes: \d+ unchanged", output), output
+    # After the rollback, the pipeline prunes the client that only the new chart declares.
+    assert set(re.findall(r"(?m)^[-+~] .*", output)) <= ({"- client muster-cli"} if program else set()), output
