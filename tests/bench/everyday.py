@@ -182,7 +182,17 @@ OPERATIONS = [
 # a lock nor say when they have read the roles. After the restore, the clock is also behind the group's time for a
 # while.
 FINDING_CODES = {"diff": 1} | dict.fromkeys(
-    ["status", "replica list", "doctor", "user lock", "user unlock", "user describe-lock", "user release", "access list"], 7
+    [
+        "status",
+        "replica list",
+        "doctor",
+        "user lock",
+        "user unlock",
+        "user describe-lock",
+        "user release",
+        "access list",
+    ],
+    7,
 )
 
 
