@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the rate of heartbeats, and the CPU time of three replicas for each, with a previous release, in alternating rounds.
+# Compares the rate and the p99 of heartbeats, and the CPU time of three replicas for each, with a previous release, in alternating rounds.
 # Each round starts a new group of each release, and both get their load from the same client.
 #
 # Usage: tests/bench/cpu.sh PREVIOUS-BINARY [ROUNDS [SECONDS]]
@@ -24,6 +24,7 @@ measure_release() {
     measure muster heartbeat "$clients" "$seconds"
     cut -d ' ' -f 4 "$work/muster.round" >>"$work/$label.cpu.$clients"
     cut -d ' ' -f 1 "$work/muster.round" >>"$work/$label.rate.$clients"
+    cut -d ' ' -f 3 "$work/muster.round" >>"$work/$label.p99.$clients"
   done
 
   stop m0 m1 m2
@@ -49,4 +50,5 @@ print_table() {
 
 echo 'The figures are medians, and the ratios divide this release by the previous one.'
 print_table rate 'heartbeats per second'
+print_table p99 'p99 in milliseconds'
 print_table cpu 'microseconds of CPU time per heartbeat'
