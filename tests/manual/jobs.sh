@@ -16,6 +16,7 @@ END
 claims=$(jq -nc '{iss: "https://ci.example", aud: "muster", sub: "nightly", iat: (now | floor), exp: (now + 600 | floor)}' | encode)
 unsigned=$(printf '{"alg":"RS256","kid":"k"}' | encode).$claims
 echo "$unsigned.$(printf %s "$unsigned" | openssl dgst -sha256 -sign platform.key | encode)" > job-token
+# shellcheck disable=SC2016 # The backticks are those of Markdown.
 grep -oE 'muster (token|login) [^`|\\]*--job nightly[^`|\\]*' "$MANUAL/guides/jobs.md" | sed 's,/job/token,job-token,' > examples
 test "$(wc -l < examples)" = 5
 HOME=$PWD/job SSL_CERT_FILE=installation/tls/api-ca.crt MUSTER_JOB_TOKEN=$(cat job-token) bash -e examples
