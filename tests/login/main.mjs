@@ -372,9 +372,8 @@ async function main() {
     await balancer.start();
     issuer = new Issuer(port, group.tls(), [balancer.url]);
     await issuer.start();
-    const { client_secret: secret, ...config } = issuer.configuration(balancer.url);
-    await group.start({ AUTH_CONFIG: yaml(config), AUTH_CLIENT_SECRET: secret });
-    await until('the OIDC configuration', () => group.call(0, 'GetOIDCLogin', {}).catch(() => null));
+    await group.start();
+    await group.admin(['auth', 'set-config', '-f', '-'], yaml(issuer.configuration(balancer.url)));
     browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] });
     const call = group.call.bind(group);
     group.call = async (at, method, request) => {

@@ -80,7 +80,7 @@ export class Issuer {
       .sign(key);
   }
 
-  /// The configuration for `muster auth set-config` and `AUTH_CONFIG`.
+  /// The configuration for `muster auth set-config`.
   configuration(redirect, more = {}) {
     return {
       issuer: this.url,

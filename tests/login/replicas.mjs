@@ -139,7 +139,7 @@ export class Group {
     });
   }
 
-  async start(environment) {
+  async start() {
     const code = (await this.run([
       'license', 'issue', '--key', this.file('authority.key'), '--expires', '2099-01-31T22:13:42Z',
     ])).trim();
@@ -150,7 +150,6 @@ export class Group {
       ENTERPRISE_SECRET: 'the secret of the server itself',
       ACTIVATE_AUTH: 'true',
       AUTH_ROOT_TOKEN: ROOT.replaceAll(' ', '-'),
-      ...environment,
     };
     for (const member of this.members) this.launch(member);
     for (const member of this.members) await this.waitReady(member);

@@ -35,7 +35,7 @@ export class Site {
     const backups = ['--backup-to', group.file('backups'), '--backup-schedule', '@daily'];
     for (const member of group.members) member.flags = ['--console-url', front.url, ...backups];
     const other = new Promise((done) => this.other.listen(this.otherPort, '127.0.0.1', done));
-    await Promise.all([front.start(), provider.start(), other, group.start({})]);
+    await Promise.all([front.start(), provider.start(), other, group.start()]);
     this.root = group.environment.AUTH_ROOT_TOKEN;
     await until('the root token', () => group.admin(['auth', 'whoami']).catch(() => null));
     await group.admin(['config', 'set', 'active-enterprise-context', 'it']);

@@ -27,7 +27,7 @@ export class Site {
     https.globalAgent.options.ca = group.authority();
     // A request may have to wait for an election.
     custom.setHttpOptionsDefaults({ timeout: 30_000 });
-    await Promise.all([this.front.start(), this.balancer.start(), group.start({})]);
+    await Promise.all([this.front.start(), this.balancer.start(), group.start()]);
     await until('the root token', () => group.admin(['auth', 'whoami']).catch(() => null));
     await group.admin(['config', 'set', 'active-enterprise-context', 'it']);
     await group.admin(['auth', 'activate', '--enterprise', '--issuer', this.url, '--redirect', this.balancer.url, '--trusted-peers', 'muster-cli']);

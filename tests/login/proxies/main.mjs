@@ -35,7 +35,7 @@ for (const member of group.members) {
   member.shared = sharedPorts[member.at];
   member.flags = [...flags, ...sharedFlags(member)];
 }
-const [browser] = await Promise.all([chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] }), group.start({})]);
+const [browser] = await Promise.all([chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] }), group.start()]);
 const root = group.environment.AUTH_ROOT_TOKEN;
 await until('the root token', () => group.admin(['auth', 'whoami']).catch(() => null));
 await group.admin(['config', 'set', 'active-enterprise-context', 'it']);
