@@ -141,6 +141,20 @@ async fn on_a_host_the_printed_command_enrolls_a_cluster_and_its_root_token_stay
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_agent_with_the_wrong_root_token_names_the_flag_for_the_right_one() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    let token = admin.ok(CREATE_TOKEN);
+    Pod::start(&admin, &pachd, &token).wait_ready().await;
+
+    let mut pod = Pod::start(&admin, &pachd, "mistyped");
+    pod.write("root", "another-token");
+    pod.write("token", &token);
+    pod.restart();
+    pod.wait_log("run muster cluster enroll again with --root-token-file");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
     let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
     let pachd = TestPachd::start(11).await;

@@ -73,11 +73,13 @@ impl Pachd {
         Ok(caller.is_ok_and(|caller| caller.username == ROBOT))
     }
 
-    /// With auth on, continues with the first of `tokens` that belongs to an administrator.
+    /// With auth on, continues with the first of `tokens` that belongs to an administrator. If none does,
+    /// `add_remedy` says in the error how the user can supply one.
     pub(super) async fn inspect(
         &mut self,
         tokens: [&str; 2],
         robot_token: &str,
+        add_remedy: fn(Failure) -> Failure,
     ) -> Result<PachdFacts, Failure> {
         let mut facts = PachdFacts::default();
         if !robot_token.is_empty() {
@@ -94,7 +96,7 @@ impl Pachd {
         };
 
         if facts.is_auth_active {
-            self.use_admin_token(&[&tokens[..], &[robot_token]].concat()).await?;
+            self.use_admin_token(&[&tokens[..], &[robot_token]].concat(), add_remedy).await?;
             let login = current_login(&self.0).await;
             facts.login = login.map_err(|it| self.failure("read the login settings", &it))?;
             facts.is_robot_admin = self.robot_roles().await?.iter().any(|role| role == ADMIN);
@@ -106,7 +108,11 @@ impl Pachd {
         Ok(facts)
     }
 
-    async fn use_admin_token(&mut self, tokens: &[&str]) -> Result<(), Failure> {
+    async fn use_admin_token(
+        &mut self,
+        tokens: &[&str],
+        add_remedy: fn(Failure) -> Failure,
+    ) -> Result<(), Failure> {
         let needed = [Permission::ClusterModifyBindings, Permission::ClusterAuthGetRobotToken];
         let request = AuthorizeRequest {
             resource: Some(cluster()),
@@ -126,11 +132,10 @@ impl Pachd {
         }
 
         let address = &self.0.address;
-        Err(Failure::new(format!(
+        let failure = Failure::new(format!(
             "auth is active at pachd {address}: an administrator is needed, such as the root token"
-        ))
-        .cause(reason.unwrap_or_else(|| "no token is given".to_owned()))
-        .hint("set --cluster-token-file to a file with the cluster's root token"))
+        ));
+        Err(add_remedy(failure.cause(reason.unwrap_or_else(|| "no token is given".to_owned()))))
     }
 
     async fn robot_roles(&self) -> Result<Vec<String>, Failure> {
