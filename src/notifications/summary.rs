@@ -66,7 +66,7 @@ impl Summary {
                 (format!("The certificates of the installation {state}"), Concern::Replica)
             }
             Certificate::PublicAddress => {
-                (format!("The certificate of the public address {state}"), Concern::PublicAddress)
+                (format!("The certificate of the public address {state}"), Concern::Checklist)
             }
             Certificate::Connector(id) => {
                 (format!("The certificate of the connector {id} {state}"), Concern::Connector)
@@ -186,5 +186,14 @@ mod tests {
             Summary::of(&opened(IncidentKind::ReplicaProblem, problem.subject(None), event));
         assert_eq!(summary.title, "A mass removal in the directory ad: NAME waits for approval");
         assert_eq!(summary.about, About::Directory("ad: NAME".to_owned()));
+    }
+
+    #[test]
+    fn a_denied_heir_leads_to_the_checklist() {
+        let problem = HealthProblem::new(ProblemKind::AddressHasRoles, "");
+        let event = event(Kind::ReplicaProblem, "", "address_has_roles", "");
+        let summary =
+            Summary::of(&opened(IncidentKind::ReplicaProblem, problem.subject(None), event));
+        assert_eq!(summary.about, About::Part(Concern::Checklist));
     }
 }

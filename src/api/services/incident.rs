@@ -301,7 +301,7 @@ fn page_and_command(about: &About) -> (String, String) {
         About::Part(Concern::Receiver) => fixed("notifications", "receiver list"),
         About::Part(Concern::Backups) => fixed("backups", "backup list"),
         About::Part(Concern::License) => fixed("license", "license describe"),
-        About::Part(Concern::PublicAddress) => fixed("checklist", "doctor"),
+        About::Part(Concern::Checklist) => fixed("checklist", "doctor"),
     }
 }
 

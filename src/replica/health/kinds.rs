@@ -302,14 +302,14 @@ kinds! {
         scope: ExternalFromReplica, alarm: GroupOutage, readiness: Ready, impairment: NONE,
         title: "Muster does not answer at its public address",
         remedy: "Check the proxy or load balancer, and the name in the DNS.",
-        concern: PublicAddress, command: "muster doctor", runbook: "public_address_failing",
+        concern: Checklist, command: "muster doctor", runbook: "public_address_failing",
     }
     /// The certificate of the public address has a wrong name or lacks its chain, so clients refuse to connect.
     PublicCertificateInvalid = "public_certificate_invalid" {
         scope: ExternalFromReplica, alarm: GroupOutage, readiness: Ready, impairment: NONE,
         title: "Clients refuse the certificate of the public address",
         remedy: "Install the correct certificate, with its full chain, on the proxy or server that terminates TLS.",
-        concern: PublicAddress, command: "muster doctor", runbook: "public_certificate_invalid",
+        concern: Checklist, command: "muster doctor", runbook: "public_certificate_invalid",
     }
     /// A process runs on a copy of a data directory, and the group rejects that process.
     CopyRunning = "copy_running" {
@@ -511,7 +511,7 @@ kinds! {
         scope: External, alarm: GroupEvent, readiness: Ready, impairment: NONE,
         title: "The next owner of an address cannot sign in",
         remedy: "Run muster doctor, which names the address. For a newcomer, run muster user release ADDRESS. For somebody who has returned, add --force.",
-        concern: Directory, command: "muster doctor", runbook: "address_has_roles",
+        concern: Checklist, command: "muster doctor", runbook: "address_has_roles",
     }
     /// The last scheduled backup has failed. The incident `MusterBackupFailing` reports that.
     BackupsFailing = "backups_failing" {

@@ -76,7 +76,8 @@ pub enum Concern {
     Receiver,
     Backups,
     License,
-    PublicAddress,
+    /// Has no page of its own. `muster doctor` and the checklist of the console show it.
+    Checklist,
 }
 
 #[derive(Clone, Copy, Debug)]
