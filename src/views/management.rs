@@ -132,7 +132,7 @@ pub fn lock_fields(lock: &UserLock) -> Vec<(&'static str, String)> {
     let id_tokens = if lock.id_tokens_ended {
         "refused, if Muster has issued them"
     } else {
-        "may be accepted: lock the user again once all replicas are upgraded"
+        "may be accepted until they expire, for example after a restore: lock the user again to end them"
     };
     let mut fields = vec![
         ("ID tokens at clusters", id_tokens.to_owned()),

@@ -93,6 +93,13 @@ export function guardScenarios(site) {
     'console: a form needs its token and its origin': () => site.visit({ token: site.root }, (page) => assertOnlyOwnForm(page, 'guarded')),
 
     'console: a form needs its token and its origin while auth is off': () => site.visit({}, async (page) => {
+      // No command may turn auth off while this setting owns the root token.
+      const { group } = site;
+      delete group.environment.ACTIVATE_AUTH;
+      for (const member of group.members) {
+        await group.kill(member);
+        await group.restart(member);
+      }
       await site.call('auth_v2.API/Deactivate');
       await page.goto(site.url);
       await link(page, 'Auth is off').waitFor();

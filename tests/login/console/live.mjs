@@ -60,8 +60,11 @@ export function liveScenarios(site) {
         return await page.getByRole('rowheader', { name: `${newest.name} Damaged` }).count() > 0;
       }, 100_000);
       assert.match(await page.locator('.verdict.warn').innerText(), /The newest backup is damaged/);
-      await page.goto(`${site.url}/checklist`);
-      await page.getByText('.snap is damaged').first().waitFor();
+      // The doctor shows what the replicas report, which they do once a problem has lasted.
+      await until('the finding', async () => {
+        await page.goto(`${site.url}/checklist`);
+        return await page.getByText('.snap is damaged').count() > 0;
+      }, 100_000);
       await site.call('muster.v1.Backup/Create');
     }),
 

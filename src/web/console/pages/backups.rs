@@ -19,6 +19,8 @@ use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, Tone, count, count_of, number, sentence};
 
+const DAMAGED: &str = "The newest backup is damaged";
+
 #[derive(Template)]
 #[template(path = "console/backups.html")]
 struct Backups<'a> {
@@ -122,7 +124,7 @@ fn status_card(
                 "Backups cannot be written"
             }
             ProblemKind::BackupsMissing => "No recent backup was found",
-            ProblemKind::BackupsDamaged => "The newest backup is damaged",
+            ProblemKind::BackupsDamaged => DAMAGED,
             _ => "Backups need attention",
         };
         (Tone::Warn, headline.to_owned(), format!("Finding: {}.", text.trim_end_matches('.')))
@@ -148,6 +150,9 @@ fn newest_backup(context: &RequestContext, list: &ListBackupsResponse) -> (Tone,
 
     match list.backups.first() {
         None => (Tone::Idle, "No backup yet".to_owned(), next),
+        Some(last) if last.damaged => {
+            (Tone::Warn, DAMAGED.to_owned(), "Check the storage, and write another one.".to_owned())
+        }
         Some(last) => {
             (tone, format!("Last backup {}", context.relative(last.written).text()), next)
         }
