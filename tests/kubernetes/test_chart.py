@@ -136,6 +136,8 @@ def test_every_value_changes_the_result():
     defaults = load((CHART / "values.yaml").read_text())
     # These are tested in test_gitops.py.
     del defaults["enabled"], defaults["serviceAccount"], defaults["sharedPort"]["tls"]["enabled"]
+    # It only lifts a refusal, which has its own test.
+    del defaults["license"]["activated"]
     for path, default in leaves(defaults):
         for name in VALUES.keys() - set(PACHYDERM_VALUES):
             values = copy.deepcopy(VALUES[name])

@@ -54,7 +54,7 @@ def test_an_outdated_copy_replaces_nothing_and_can_catch_up(release):
     release.create_secrets()
     copy_directory(release, "outdated")
     assert "backup.encryption.previousKey" in rotate(release)
-    current = [secret(release, name) for name in ("muster", "muster-backup", "muster-license")]
+    current = [secret(release, name) for name in ("muster", "muster-backup", "muster-licensing")]
 
     refused = refusal(release, folder="outdated")
     assert all(f"{file}: " in refused for file in ("root-token", "keys/backup-key", "license")), refused
@@ -64,7 +64,7 @@ def test_an_outdated_copy_replaces_nothing_and_can_catch_up(release):
     release.run(MUSTER, "install-secrets", "outdated", "--adopt")
     assert release.read("outdated/keys/backup-key") == release.read("installation/keys/backup-key")
     assert len(list((release.folder / "outdated/keys/replaced").iterdir())) == 3
-    assert [secret(release, name) for name in ("muster", "muster-backup", "muster-license")] == current
+    assert [secret(release, name) for name in ("muster", "muster-backup", "muster-licensing")] == current
 
 
 def test_installations_are_kept_apart(release):
@@ -124,11 +124,11 @@ def test_the_directory_and_the_backups_restore_a_deleted_namespace(release):
     release.upgrade(**guide.backup_values(), **ONE_REPLICA, license=values["license"])
     release.run(*release.command("policy", "create", "kept", "--all", "--group=hr", "--role=repoReader", "--yes"))
 
-    rotate(release)
+    assert "accept the new root token within two minutes" in rotate(release)
+    until("the new license", lambda: "2077" in release.attempt(*release.command("license", "describe")).stdout)
     release.values["backup"]["encryption"] = {"previousKey": True}
     release.write(guide.VALUES, yaml.dump(release.values))
     release.upgrade()
-    until("the new license", lambda: "2077" in release.attempt(*release.command("license", "describe")).stdout)
     release.run(*release.command("backup", "create"))
 
     volume = release.field("pvc/muster-backups", ".spec.volumeName")

@@ -257,11 +257,11 @@ def release_of_the_guide(cluster):
 
 def test_install_with_kubectl_apply(release_of_the_guide, provider):
     release = release_of_the_guide
-    apply = re.search(r"`(helm template .*--no-hooks.*\| kubectl apply .*?)`", guide.section("## Install"))[1]
-    steps = [apply if step.startswith("helm install") else step for step in guide.commands("## Install")]
-    assert apply in steps
+    *steps, install = guide.commands(guide.INSTALL, guide.START)
+    arguments = install.removeprefix("helm install ").removesuffix(" --wait")
+    apply = re.search(r"`(helm template … .*?)`", guide.section("## The installation directory"))[1]
 
     guide.write_files(release, provider)
-    guide.install(release, steps)
+    guide.install(release, [*steps, apply.replace("…", arguments)])
     release.wait_rollout()
     guide.sign_in(release)

@@ -175,7 +175,7 @@ def test_a_wrong_value_breaks_one_pod_and_is_corrected(group):
         assert sorted(it.returncode for it in results) == [0, 1, 1], results
         assert sum(map(is_ready, group.pods())) == 4
 
-        group.values["backup"]["s3"]["existingSecret"] = "s3"
+        group.values["backup"]["s3"]["existingSecret"] = "muster-environment"
         del group.values["upgrade"]
         group.follow(UPGRADE)
         group.wait_healthy()
@@ -189,7 +189,7 @@ def test_the_correction_of_a_regions_only_pod_frees_the_lease(group):
         until("the broken pod", lambda: not any(map(is_ready, group.pods("ap"))))
 
         # The check of this release reaches no replica, so it cannot renew the lease.
-        group.values["backup"]["s3"]["existingSecret"] = "s3"
+        group.values["backup"]["s3"]["existingSecret"] = "muster-environment"
         group.follow(UPGRADE)
         group.wait_healthy()
 

@@ -22,6 +22,10 @@ use crate::output::{self, Exit, Failure};
 /// A replica reads these only at its start.
 const READ_AT_START: [&str; 4] = [DATA_KEY, BACKUP_KEY, JOIN_TOKEN, ENVIRONMENT];
 
+/// The annotation from which the chart's first installation decides `nodeSpread: auto`. The chart cannot
+/// count the nodes itself, because Helm fails if it may not list them.
+const NODE_COUNT: &str = "muster/schedulable-nodes";
+
 /// The Secrets of Pachyderm's chart that have the originals of these files.
 const OF_PACHYDERM: [(&str, &str); 3] = [
     (ROOT_TOKEN, "pachyderm-auth"),
@@ -276,16 +280,13 @@ impl Target {
                 outcome = format!("is updated from {}", files.join(", "));
             }
 
-            // The chart cannot count the nodes for `nodeSpread: auto`: Helm fails if it may not list them.
-            if changes.iter().any(|it| it.source.file == DATA_KEY) && self.is_new() {
+            let has_data_key = changes.iter().any(|it| it.source.file == DATA_KEY);
+            if (has_data_key && self.is_new()) || node_count(&object).is_some() {
                 let count = self.kubectl.schedulable_nodes().to_string();
-                set(
-                    &mut object,
-                    &["metadata", "annotations", "muster/schedulable-nodes"],
-                    json!(count),
-                );
+                set(&mut object, &["metadata", "annotations", NODE_COUNT], json!(count));
             }
-            if !changes.is_empty() {
+            let stored_count = self.objects.get(name).and_then(node_count);
+            if !changes.is_empty() || node_count(&object) != stored_count {
                 self.kubectl.store(&object)?;
             }
             let region = self.release.region.as_ref().map_or_default(|it| format!("{it}: "));
@@ -319,8 +320,21 @@ impl Target {
                 self.kubectl.flags("--context")
             ));
         }
+
+        let has_new_root_token = |it: &Comparison| it.is_change() && it.source.file == ROOT_TOKEN;
+        if !self.is_new() && self.files.iter().any(has_new_root_token) {
+            steps.push(
+                "the pods accept the new root token within two minutes; until then, the check of helm \
+                 upgrade cannot sign in"
+                    .to_owned(),
+            );
+        }
         steps
     }
+}
+
+fn node_count(secret: &Value) -> Option<&Value> {
+    secret["metadata"]["annotations"].get(NODE_COUNT)
 }
 
 /// The other keys, and the labels and annotations, stay as they are.

@@ -109,7 +109,8 @@ impl NewInstallation<'_> {
     fn values(&self, folder: &Path, license: &License, first: &FirstLogin<'_>) -> Value {
         let mut values = json!({
             "identity": {"host": self.url.origin.trim_start_matches("https://")},
-            "license": {"key": {"existingSecret": "muster-license"}},
+            // With sideBySide, the chart has its own Secret muster-license for a code in the values.
+            "license": {"key": {"existingSecret": "muster-licensing"}},
             "sharedPort": {"enabled": true, "service": {"type": "LoadBalancer"}},
             "upgrade": {"guard": true},
         });
@@ -124,7 +125,7 @@ impl NewInstallation<'_> {
             );
         }
         if license.public_key.is_some() {
-            set(&mut values, &["license", "publicKeySecret"], json!("muster-license"));
+            set(&mut values, &["license", "publicKeySecret"], json!("muster-licensing"));
         }
         if !first.admin_groups.is_empty() {
             set(&mut values, &["setup", "adminGroups"], json!(first.admin_groups));
