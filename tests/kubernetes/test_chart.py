@@ -138,6 +138,7 @@ def test_every_value_changes_the_result():
     del defaults["enabled"], defaults["serviceAccount"], defaults["sharedPort"]["tls"]["enabled"]
     # It only lifts a refusal, which has its own test.
     del defaults["license"]["activated"]
+    without_effect = []
     for path, default in leaves(defaults):
         for name in VALUES.keys() - set(PACHYDERM_VALUES):
             values = copy.deepcopy(VALUES[name])
@@ -149,7 +150,8 @@ def test_every_value_changes_the_result():
             except RenderError:
                 break
         else:
-            pytest.fail(f"{'.'.join(path)} has no effect in any file of values/")
+            without_effect.append(".".join(path))
+    assert not without_effect, "these have no effect in any file of values/"
 
 
 def test_the_check_reads_no_secret_that_the_upgrade_may_change():

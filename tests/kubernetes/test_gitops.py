@@ -240,7 +240,7 @@ def test_the_installation_of_the_guide_follows_its_secrets_and_names_the_console
     setting = next(it["value"] for it in container["env"] if it["name"] == "MUSTER_VARIABLE_FILE")
     paths = dict(it.split("=") for it in setting.split(","))
     assert secret_of_path[paths["AUTH_ROOT_TOKEN"]] == "muster"
-    assert secret_of_path[paths["LICENSE_KEY"]] == "muster-license"
+    assert secret_of_path[paths["LICENSE_KEY"]] == "muster-licensing"
 
     # The installation only seeds the roles and connectors, so that commands can change them.
     variables = {it["name"]: it.get("value") for it in container["env"]}
