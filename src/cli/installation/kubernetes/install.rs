@@ -334,7 +334,7 @@ impl Target {
 }
 
 fn node_count(secret: &Value) -> Option<&Value> {
-    secret["metadata"]["annotations"].get(NODE_COUNT)
+    secret.pointer("/metadata/annotations")?.get(NODE_COUNT)
 }
 
 /// The other keys, and the labels and annotations, stay as they are.
