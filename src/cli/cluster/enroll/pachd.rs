@@ -73,13 +73,12 @@ impl Pachd {
         Ok(caller.is_ok_and(|caller| caller.username == ROBOT))
     }
 
-    /// With auth on, continues with the first of `tokens` that belongs to an administrator. If none does,
-    /// `add_remedy` says in the error how the user can supply one.
+    /// With auth on, continues with the first of `tokens` that belongs to an administrator.
     pub(super) async fn inspect(
         &mut self,
         tokens: [&str; 2],
         robot_token: &str,
-        add_remedy: fn(Failure) -> Failure,
+        is_unattended: bool,
     ) -> Result<PachdFacts, Failure> {
         let mut facts = PachdFacts::default();
         if !robot_token.is_empty() {
@@ -96,7 +95,7 @@ impl Pachd {
         };
 
         if facts.is_auth_active {
-            self.use_admin_token(&[&tokens[..], &[robot_token]].concat(), add_remedy).await?;
+            self.use_admin_token(&[&tokens[..], &[robot_token]].concat(), is_unattended).await?;
             let login = current_login(&self.0).await;
             facts.login = login.map_err(|it| self.failure("read the login settings", &it))?;
             facts.is_robot_admin = self.robot_roles().await?.iter().any(|role| role == ADMIN);
@@ -111,7 +110,7 @@ impl Pachd {
     async fn use_admin_token(
         &mut self,
         tokens: &[&str],
-        add_remedy: fn(Failure) -> Failure,
+        is_unattended: bool,
     ) -> Result<(), Failure> {
         let needed = [Permission::ClusterModifyBindings, Permission::ClusterAuthGetRobotToken];
         let request = AuthorizeRequest {
@@ -134,8 +133,15 @@ impl Pachd {
         let address = &self.0.address;
         let failure = Failure::new(format!(
             "auth is active at pachd {address}: an administrator is needed, such as the root token"
-        ));
-        Err(add_remedy(failure.cause(reason.unwrap_or_else(|| "no token is given".to_owned()))))
+        ))
+        .cause(reason.unwrap_or_else(|| "no token is given".to_owned()));
+        if is_unattended {
+            // An agent does not log hints, because they name flags that it does not have.
+            let remedy =
+                "run muster cluster enroll again with --root-token-file, and apply its files";
+            return Err(failure.cause(remedy));
+        }
+        Err(failure.hint("set --cluster-token-file to a file with the cluster's root token"))
     }
 
     async fn robot_roles(&self) -> Result<Vec<String>, Failure> {

@@ -142,17 +142,8 @@ impl Enrollment<'_> {
     async fn inspect_pachd(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
         let root_token = self.supplied_root_token.clone().or(self.folder.read(ROOT_TOKEN)?);
         let tokens = [&self.cluster_token, root_token.as_deref().unwrap_or_default()];
-        let add_remedy: fn(Failure) -> Failure = if self.supplied_root_token.is_some() {
-            // An agent does not log hints, because they name flags that it does not have.
-            |it| {
-                it.cause(
-                    "run muster cluster enroll again with --root-token-file, and apply its files",
-                )
-            }
-        } else {
-            |it| it.hint("set --cluster-token-file to a file with the cluster's root token")
-        };
-        plan.facts = self.pachd.inspect(tokens, &plan.progress.robot_token, add_remedy).await?;
+        let is_unattended = self.supplied_root_token.is_some();
+        plan.facts = self.pachd.inspect(tokens, &plan.progress.robot_token, is_unattended).await?;
         if !plan.facts.is_auth_active {
             plan.root_token = Some(root_token.unwrap_or_else(entropy::uuid));
             plan.progress.is_activating = true;
