@@ -62,8 +62,6 @@ pub(super) static MENU: [(&str, &[Entry]); 3] = [
     ("Access", &[
         Entry { name: "Your clusters", icon: "M4 11l8-7 8 7v9H4zM10 20v-6h4v6", pages: &[
             page("/console/your-clusters", "Your clusters", &[rpcs::MANAGEMENT_GET_OWN_ACCESS]),
-        ] },
-        Entry { name: "Your sessions", icon: "M4 5h16v11H4zM9 20h6M12 16v4", pages: &[
             page("/console/sessions", "Your sessions", &[rpcs::PROVIDER_LIST_SESSIONS]),
         ] },
         Entry { name: "People", icon: "M9 5a3 3 0 1 0 0 6 3 3 0 0 0 0-6M3 20c0-7 12-7 12 0M16 5a3 3 0 0 1 0 6M18 15q3 1 3 5", pages: &[

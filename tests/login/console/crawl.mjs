@@ -75,11 +75,10 @@ export async function check(page, name, pictures) {
 
 export function crawlScenarios(site, pictures) {
   return {
-    'console: the menu has at most twelve entries beside those about the user': () => site.visit({ token: site.root }, async (page) => {
+    'console: the menu has at most twelve entries beside Your clusters': () => site.visit({ token: site.root }, async (page) => {
       const entries = await menu(page).getByRole('link').allTextContents();
-      const own = entries.filter((entry) => entry.startsWith('Your '));
-      assert.deepEqual(own, ['Your clusters', 'Your sessions']);
-      assert.ok(entries.includes('People') && entries.length - own.length <= MENU_ENTRIES_MAX, entries.join(', '));
+      assert.ok(entries.includes('Your clusters'), entries.join(', '));
+      assert.ok(entries.includes('People') && entries.length - 1 <= MENU_ENTRIES_MAX, entries.join(', '));
     }),
 
     'console: a phone shows the findings of the review and a mistyped lock': () => site.visit({ scripts: false, token: site.root }, async (page) => {

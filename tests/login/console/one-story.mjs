@@ -108,7 +108,7 @@ export function oneStoryScenarios(site, pictures) {
         await signInAtProvider(page);
         await sees(page, 'Your clusters');
         await button(page, 'Menu').click();
-        await open(page, 'Your sessions');
+        await open(page, 'Your clusters', 'Your sessions');
         assert.match(await text(page), /127\.0\.0\.1/);
         await inspect(page, '/sessions');
 
