@@ -12,8 +12,8 @@
 //!   other copy.
 //! - At the start, a snapshot that is newer than the log replaces the log. The process may have
 //!   crashed between storing a received snapshot and resetting the log.
-//! - The incarnation is stored before the first message is sent. A process must never get responses
-//!   to its predecessor's requests.
+//! - An incarnation is higher than any that the group has seen, and is stored before its first request
+//!   is sent. A process must never get responses to its predecessor's requests.
 //! - The log is created before the identity. A directory with an identity but no log is then known
 //!   to be damaged.
 //! - The initial members store the IDs of their disks before the group starts. A replica that has

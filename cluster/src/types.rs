@@ -40,7 +40,7 @@ pub struct ClockReading {
 pub struct RequestId {
     /// The replica that received the request from its client.
     pub replica: ReplicaId,
-    /// Counts the starts of that replica.
+    /// Differs for each process of that replica, and grows: see `core/incarnation.rs`.
     pub incarnation: u64,
     /// Counts the requests of that process, from 1.
     pub sequence: u64,

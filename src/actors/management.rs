@@ -20,7 +20,6 @@ use muster_base::runtime::supervisor;
 use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -52,9 +51,6 @@ pub struct ManagementActor {
 }
 
 accept_commands!(ManagementActor, muster_state::owner::Management);
-
-/// One step of `muster apply`, while the feature level has no entry for all. Delete it in 0.14.0.
-pub struct SingleStep(pub muster_log::command::Kind);
 
 /// Stores the report of an agent.
 pub struct Report(pub SyncRecord);
@@ -183,15 +179,6 @@ impl Handler<Request<Report>> for ManagementActor {
     }
 }
 
-impl Handler<Request<SingleStep>> for ManagementActor {
-    type Result = Reply;
-
-    fn handle(&mut self, request: Request<SingleStep>, _: &mut Self::Context) -> Reply {
-        let proposer = self.server.proposer();
-        Box::pin(async move { proposer.propose(request.call, request.message.0).await.map(drop) })
-    }
-}
-
 impl Handler<Renewal> for ManagementActor {
     type Result = ();
 
@@ -236,10 +223,6 @@ impl Handler<RecordHistory> for ManagementActor {
         let server = self.server;
         Box::pin(async move {
             let state = server.reader.local();
-            // Delete the condition in 0.14.0.
-            if !state.has(Feature::AccessHistory) {
-                return;
-            }
             let now = server.now();
             for command in supervisor::blocking(move || state.unrecorded_access_facts(now)).await {
                 if let Err(error) =

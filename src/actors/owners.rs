@@ -9,30 +9,15 @@ use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_replica::health::{Declared, Votes};
 use muster_replica::{Call, CallError};
-use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::fleet::OWN_ID;
+use muster_state::{State, command};
 
 use crate::context::ServerContext;
 
-/// The server itself writes the settings, and other commands cannot reach a declared thing.
+/// The server itself writes the settings.
 pub(crate) fn needs_check(call: &Call, kind: &Kind) -> bool {
-    let may_change_declared = matches!(
-        kind,
-        Kind::RemoveLicenseAndClusters(_)
-            | Kind::DeleteCluster(_)
-            | Kind::DeactivateEnterprise(_)
-            | Kind::DeactivateAuth(_)
-            | Kind::ConfigureAuth(_)
-            | Kind::ModifyRoleBinding(_)
-            | Kind::CreateClient(_)
-            | Kind::UpdateClient(_)
-            | Kind::DeleteClient(_)
-            | Kind::DeleteIdentity(_)
-            | Kind::EnrollCluster(_)
-            | Kind::SubmitSecrets(_)
-    );
-    may_change_declared && !matches!(call.caller.who, Some(Who::Internal(_)))
+    command::setting_may_own(kind) && !matches!(call.caller.who, Some(Who::Internal(_)))
 }
 
 pub(crate) async fn check_command(
@@ -73,13 +58,10 @@ impl ServerContext {
 
     fn changed(&self, before: &State, after: &State) -> impl Iterator<Item = Declared> {
         let (old, new) = (before.identity(), after.identity());
-        let is_licensed = |state: &State| {
-            let is_registered = state.enterprise().registration().is_some();
-            (
-                state.licensing().record().is_some(),
-                is_registered,
-                state.fleet().get(OWN_ID).is_some(),
-            )
+        let licensing = |state: &State| {
+            let registration = state.enterprise().registration();
+            let link = registration.map(|it| (it.license_server.clone(), it.id.clone()));
+            (state.licensing().record().is_some(), link, state.fleet().get(OWN_ID).is_some())
         };
         // The encryption is not deterministic.
         let login = |state: &State| {
@@ -88,7 +70,7 @@ impl ServerContext {
         };
         let roles = |state: &State| state.auth().bindings().get(&Resource::Cluster).cloned();
         let things = [
-            (Declared::License, is_licensed(before) != is_licensed(after)),
+            (Declared::License, licensing(before) != licensing(after)),
             (Declared::RootToken, before.auth().is_on() && !after.auth().is_on()),
             (Declared::Roles, roles(before) != roles(after)),
             (Declared::Login, login(before) != login(after)),

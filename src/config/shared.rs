@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use muster_base::secrets::data_key::DataKey;
-use muster_replica::health::{COMPLETE_REPORT, Declared};
+use muster_replica::health::Declared;
 use muster_state::secret::without_line_break;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
@@ -47,7 +47,7 @@ impl Config {
         let settings = digests.into_iter().map(|(name, digest)| (name.to_string(), digest));
         let declared = self.environment.declared().into_iter();
         let variables = declared.map(|(thing, digest)| (thing.key(), digest));
-        settings.chain(variables).chain([(COMPLETE_REPORT.to_owned(), 1)]).collect()
+        settings.chain(variables).collect()
     }
 
     /// It reads the files, whose paths, order and line breaks do not count.

@@ -8,8 +8,9 @@ use sha2::{Digest as _, Sha256};
 use crate::access::AccessRule;
 use crate::auth::bindings::Resource;
 use crate::auth::principal::Principal;
-use crate::command::ReplicatedCommand;
+use crate::command::{self, ReplicatedCommand};
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{State, owner, rejection, versions};
 
 impl ReplicatedCommand for ApplyChanges {
@@ -18,11 +19,22 @@ impl ReplicatedCommand for ApplyChanges {
 
     /// Each step has its own rule.
     const ACCESS: AccessRule = AccessRule::TokenIfAuthOn;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_APPLY_CONFIGURATION);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
+
+    fn setting_may_own(&self) -> bool {
+        kinds(self).any(command::setting_may_own)
+    }
+
+    fn grows_state(&self) -> bool {
+        // The other steps of a withdrawal only shorten policies, and move roles to a successor.
+        !is_withdrawal(self) && kinds(self).any(command::grows_state)
+    }
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         // The records of the steps say everything about a withdrawal.
-        let is_withdrawal = |step: &Command| matches!(step.kind, Some(Kind::WithdrawRoles(_)));
-        if self.steps.iter().any(is_withdrawal) {
+        if is_withdrawal(self) {
             return None;
         }
         Some(format!("configuration:{} change(s)", self.steps.len()))
@@ -53,6 +65,14 @@ impl ReplicatedCommand for ApplyChanges {
         *state = copy;
         Ok(())
     }
+}
+
+fn kinds(changes: &ApplyChanges) -> impl Iterator<Item = &Kind> {
+    changes.steps.iter().filter_map(|step| step.kind.as_ref())
+}
+
+fn is_withdrawal(changes: &ApplyChanges) -> bool {
+    kinds(changes).any(|kind| matches!(kind, Kind::WithdrawRoles(_)))
 }
 
 impl State {

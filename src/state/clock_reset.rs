@@ -7,10 +7,12 @@
 
 use muster_log::record::Kind;
 use muster_log::{
-    ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, ManagementRecords,
-    MonitoringRecord, ReceiverRecord, Record, SilenceRecord,
+    AccessChange, AccessHistoryPart, AccessHistoryState, ClusterHealth, ClusterRecord,
+    DeletedClusterRecord, Downtime, Incident, ManagementRecords, MonitoringRecord, ReceiverRecord,
+    Record, SilenceRecord, UnrecordedTime,
 };
 
+use crate::management::history::{PAUSE_MAX, blocks};
 use crate::snapshot::StateLoadError;
 use crate::{LogTime, State};
 
@@ -92,28 +94,47 @@ impl ClockReset {
 
     /// Revisions stay: agents have them, and further ones are greater anyway.
     fn management(self, records: &mut ManagementRecords) {
-        if let Some(counters) = &mut records.counters {
+        // Without `..`, so that a new field does not compile until it has a rule.
+        let ManagementRecords {
+            counters,
+            gaps,
+            clusters,
+            policies,
+            enrollment_tokens,
+            locks,
+            users,
+            history,
+            history_parts,
+            lost: _,
+            orphaned_locks: _,
+            announced_ca: _,
+            access_parts: _,
+            declared: _,
+        } = records;
+
+        if let Some(counters) = counters {
             counters.set_license_changed(self.past(counters.license_changed()));
             counters.set_id_tokens_until(self.expiry(counters.id_tokens_until()));
         }
 
         // The log will have commands at these times after all.
-        records.gaps.retain(|gap| gap.until() <= self.now);
+        gaps.retain(|gap| gap.until() <= self.now);
 
-        for cluster in &mut records.clusters {
+        for cluster in clusters {
             cluster.set_enrolled(self.past_if_any(cluster.enrolled()));
             cluster.set_reported(self.past(cluster.reported()));
             cluster.set_rotated(self.past(cluster.rotated()));
             cluster.set_pachd_seen(self.past(cluster.pachd_seen()));
+            cluster.second_agent_seen_us = cluster.second_agent_seen_us.min(self.now.as_micros());
             if let Some(rotation) = &mut cluster.rotation {
                 rotation.set_requested(self.past(rotation.requested()));
             }
         }
 
-        for policy in &mut records.policies {
+        for policy in policies {
             policy.set_updated(self.past(policy.updated()));
         }
-        for token in &mut records.enrollment_tokens {
+        for token in enrollment_tokens {
             token.set_created(self.past(token.created()));
             // An expired token stays expired.
             if token.expires() < self.old {
@@ -123,15 +144,61 @@ impl ClockReset {
             }
         }
 
-        for lock in &mut records.locks {
+        for lock in locks {
             lock.set_locked(self.past(lock.locked()));
             lock.set_unlocked(self.past(lock.unlocked()));
             lock.set_id_tokens_ended(self.past_if_any(lock.id_tokens_ended()));
             lock.set_id_tokens_until(self.expiry(lock.id_tokens_until()));
         }
-        for user in &mut records.users {
+        for user in users {
             user.set_seen(self.past(user.seen()));
             user.set_groups_seen(self.past_if_any(user.groups_seen()));
+            for login_us in user.cluster_logins_us.values_mut() {
+                *login_us = (*login_us).min(self.now.as_micros());
+            }
+        }
+
+        if let Some(history) = history {
+            self.history(history);
+        }
+        for part in history_parts {
+            self.history_part(part);
+        }
+    }
+
+    /// The true times of the changes under the wrong clock are unknown, so that span becomes a gap.
+    fn history(self, history: &mut AccessHistoryState) {
+        if history.recorded() <= self.now {
+            return;
+        }
+        history.set_started(self.past(history.started()));
+        history.set_recorded(self.now);
+
+        // A jump beyond `PAUSE_MAX` was recorded as an outage, which starts at the last right time.
+        history.unrecorded.retain(|span| span.after() < self.now);
+        match history.unrecorded.iter_mut().find(|span| span.until() > self.now) {
+            Some(span) => span.set_until(self.now),
+            None => history.unrecorded.push(
+                UnrecordedTime::default().with_after(self.now - PAUSE_MAX).with_until(self.now),
+            ),
+        }
+    }
+
+    fn history_part(self, part: &mut AccessHistoryPart) {
+        part.set_complete_from(self.past(part.complete_from()));
+        part.set_reported_from(self.past(part.reported_from()));
+        let reset = |changes: &mut [AccessChange]| {
+            for change in changes {
+                change.set_time(self.past(change.time()));
+            }
+        };
+        reset(&mut part.changes);
+        if let Some(block) = &mut part.block
+            && block.last() > self.now
+        {
+            let mut changes = blocks::unpack(block);
+            reset(&mut changes);
+            *block = blocks::pack(changes);
         }
     }
 

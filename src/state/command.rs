@@ -9,6 +9,7 @@ use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::principal::Principal;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::texts::sanitized;
 use crate::{State, limits};
 
@@ -21,9 +22,15 @@ pub trait ReplicatedCommand: Into<Kind> + Send + 'static {
 
     /// Who may send it. RPCs that send it have the same rule.
     const ACCESS: AccessRule;
+    /// The RPC that sends it alone; none if only the server sends it. A step of a batch is audited as
+    /// this RPC, whose row also says whether a backup follows.
+    const RPC: Option<Rpc>;
+    /// Whether it can change something that a setting may own, such as the license or a connector.
+    /// Such a command is rehearsed first, and refused if the next start would undo it.
+    const SETTING_MAY_OWN: bool;
     /// Whether it can permanently grow the state. When the disk fills up, these commands are
     /// rejected first, so that heartbeats, deletions and revocations are accepted longer.
-    const GROWS_STATE: bool = true;
+    const GROWS_STATE: bool;
     /// Whether callers need a role. Without one, they could displace the audit records of others by
     /// repetition, so further executions in a short time are aggregated.
     const NEEDS_ROLE: bool = true;
@@ -33,6 +40,16 @@ pub trait ReplicatedCommand: Into<Kind> + Send + 'static {
     /// As [`ReplicatedCommand::ACCESS`], for rules that depend on the content.
     fn access(&self) -> AccessRule {
         Self::ACCESS
+    }
+
+    /// As [`ReplicatedCommand::SETTING_MAY_OWN`], for this content.
+    fn setting_may_own(&self) -> bool {
+        Self::SETTING_MAY_OWN
+    }
+
+    /// As [`ReplicatedCommand::GROWS_STATE`], for this content.
+    fn grows_state(&self) -> bool {
+        Self::GROWS_STATE
     }
 
     /// The resource in the audit record; none if the command is not audited. `state` is the state
@@ -142,10 +159,6 @@ fn policy<C: ReplicatedCommand>(
     }
 }
 
-fn can_grow_state<C: ReplicatedCommand>(_: &C) -> bool {
-    C::GROWS_STATE
-}
-
 /// Defines the functions that take any command. A command in `command.proto` does not compile until
 /// it implements [`ReplicatedCommand`].
 macro_rules! commands {
@@ -155,7 +168,15 @@ macro_rules! commands {
         }
 
         pub fn grows_state(kind: &Kind) -> bool {
-            !mutant!(GrowWhenLow) && match kind { $(Kind::$name(it) => can_grow_state(it),)* }
+            !mutant!(GrowWhenLow) && match kind { $(Kind::$name(it) => it.grows_state(),)* }
+        }
+
+        pub fn setting_may_own(kind: &Kind) -> bool {
+            match kind { $(Kind::$name(it) => it.setting_may_own(),)* }
+        }
+
+        pub fn rpc(kind: &Kind) -> Option<Rpc> {
+            match kind { $(Kind::$name(_) => muster_log::$name::RPC,)* }
         }
 
         pub(super) fn check_names(kind: &Kind, state: &State) -> Result<(), Rejection> {

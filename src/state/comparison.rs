@@ -15,6 +15,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{State, owner};
 
 /// The replica takes the copy within this time. While it exists, changed rows need memory twice.
@@ -25,6 +26,8 @@ impl ReplicatedCommand for CompareStates {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

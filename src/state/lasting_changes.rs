@@ -7,27 +7,8 @@ use std::time::Duration;
 use muster_log::AuditRecord;
 
 use crate::auth::principal::ROBOT_PREFIX;
+use crate::rpcs::{self, AfterSuccess};
 use crate::{LogTime, State};
-
-// Each step of a configuration has its own record.
-const WITHOUT_DATA: [&str; 16] = [
-    "/muster.v1.Backup/",
-    "/muster.v1.Console/",
-    "/muster.v1.Fleet/DeclareOutage",
-    "/muster.v1.Fleet/EndMaintenance",
-    "/muster.v1.Fleet/EndSilence",
-    "/muster.v1.Fleet/SetSilence",
-    "/muster.v1.Fleet/StartMaintenance",
-    "/muster.v1.Incident/",
-    "/muster.v1.Management/ApplyConfiguration",
-    "/muster.v1.Management/PlanConfiguration",
-    "/muster.v1.Management/RefreshAccess",
-    "/muster.v1.Notification/Check",
-    "/muster.v1.Notification/Retry",
-    "/muster.v1.Notification/Test",
-    "/muster.v1.Provider/CheckConnector",
-    "/muster.v1.Replica/",
-];
 
 /// Whoever has a token that ends sooner gets new ones regularly.
 const SHORT_LIFETIME: Duration = Duration::from_hours(24);
@@ -51,7 +32,10 @@ impl State {
                 let mut tokens = self.management.enrollment_tokens().iter();
                 tokens.any(|it| it.created() == record.time() && is_lasting(it.expires()))
             }
-            rpc => !WITHOUT_DATA.iter().any(|service| rpc.starts_with(service)),
+            // What the server or a directory has changed has no RPC.
+            path => rpcs::find(path)
+                .and_then(|rpc| rpc.action)
+                .is_none_or(|action| action.after_success == AfterSuccess::Backup),
         };
         self.audit.changes_after(index).find(|record| matters(record)).map(|record| record.index)
     }

@@ -13,9 +13,9 @@ pub const OLDEST: u32 = 1;
 
 /// The level of the previous release. A replica serves only from this level on, so code outside this
 /// crate never asks for an older feature. The older rules remain to replay stored entries.
-pub const FLOOR: u32 = 12;
+pub const FLOOR: u32 = 13;
 
-pub const NEWEST: u32 = 13;
+pub const NEWEST: u32 = 14;
 
 /// What an operator must do to get a feature that the group's level lacks.
 pub const HOW_TO_RAISE: &str = "upgrade all replicas, and run `muster upgrade finalize`";
@@ -252,6 +252,10 @@ pub enum Feature {
     AccessHistory,
     /// An audit record says who has gained and lost roles, or that nothing has changed.
     AuditedRoles,
+
+    // Level 14
+    /// The history of access is limited by its uncompressed size, and only above its total limit.
+    UncompressedHistory,
 }
 
 impl Feature {
@@ -352,6 +356,7 @@ impl Feature {
             | Self::WholeLocks
             | Self::AccessHistory
             | Self::AuditedRoles => 13,
+            Self::UncompressedHistory => 14,
         }
     }
 }

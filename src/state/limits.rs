@@ -450,11 +450,10 @@ pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
-/// The compressed histories of access of all clusters, in equal shares. A change needs about 40 bytes.
-pub const HISTORIES_BYTES_MAX: usize = 64 << 20;
-pub const HISTORY_BYTES_MAX: usize = 4 << 20;
+/// The uncompressed histories of access of all clusters. A change has about 80 bytes, and half of that in memory.
+pub const HISTORIES_BYTES_MAX: usize = 128 << 20;
 /// Muster's own history has the groups of all users.
-pub const OWN_HISTORY_BYTES_MAX: usize = 16 << 20;
+pub const OWN_HISTORY_BYTES_MAX: usize = 48 << 20;
 /// Longer names are cut in the history, so that a block of changes fits into a record.
 pub const HISTORY_NAME_BYTES_MAX: usize = 320;
 pub const FACTS_PER_COMMAND_MAX: usize = 400;

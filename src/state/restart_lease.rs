@@ -12,6 +12,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner, rejection};
 
 impl State {
@@ -30,6 +31,8 @@ impl ReplicatedCommand for GrantRestartLease {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

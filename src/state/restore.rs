@@ -11,6 +11,7 @@ use crate::auth::principal::{self, Principal};
 use crate::auth::tokens::AuthToken;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::time::LogTime;
 use crate::unknown_clusters::UnknownClusters;
 use crate::{State, owner};
@@ -120,6 +121,8 @@ impl ReplicatedCommand for ConfirmRestore {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);
+    const RPC: Option<Rpc> = Some(rpcs::RESTORE_CONFIRM);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -3,6 +3,7 @@ use muster_log::{ConfigureServer, Rejection, RejectionKind, ServerConfigured};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner, rejection};
 
 /// The group's public identity.
@@ -20,6 +21,8 @@ impl ReplicatedCommand for ConfigureServer {
     type Reply = ServerConfigured;
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

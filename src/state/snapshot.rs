@@ -24,7 +24,9 @@ use crate::fleet::attributes::{Attributes, Report};
 use crate::fleet::health::record::ClusterHealth;
 use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret, Texts};
 use crate::idempotency::{CachedResponse, IdempotencyCache};
+use crate::level::Feature;
 use crate::license::StoredLicense;
+use crate::management::history::blocks;
 use crate::monitoring::Monitoring;
 use crate::secret::Digest;
 use crate::server_info::ServerInfo;
@@ -291,7 +293,9 @@ impl State {
     /// incidents, the history of access and the deliveries of notifications: equal before and after a restore.
     pub fn content_digest(&self) -> Digest {
         let mut hash = Sha256::new();
-        for record in self.records().map(comparable).filter_map(restorable_content) {
+        for record in
+            self.records().map(|record| self.comparable(record)).filter_map(restorable_content)
+        {
             hash.update(record.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
@@ -300,19 +304,26 @@ impl State {
     /// SHA-256 over all records: equal on all replicas that applied the same entries.
     pub fn digest(&self) -> Digest {
         let mut hash = Sha256::new();
-        for record in self.records().map(comparable) {
+        for record in self.records().map(|record| self.comparable(record)) {
             hash.update(record.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
     }
-}
 
-/// The part of a record that is the same in all releases.
-fn comparable(mut record: Record) -> Record {
-    if let Some(Kind::AuditBlock(block)) = &mut record.kind {
-        block.compressed.clear();
+    /// The form of a record that is the same in all releases, whatever their compressor writes.
+    fn comparable(&self, mut record: Record) -> Record {
+        match &mut record.kind {
+            // The block has the hash of its records.
+            Some(Kind::AuditBlock(block)) => block.compressed.clear(),
+            Some(Kind::Management(records)) if self.has(Feature::UncompressedHistory) => {
+                for block in records.history_parts.iter_mut().filter_map(|it| it.block.as_mut()) {
+                    block.compressed = blocks::uncompressed(block).into();
+                }
+            }
+            _ => (),
+        }
+        record
     }
-    record
 }
 
 /// The part of a record that a restore leaves unchanged, if there is one.

@@ -98,26 +98,6 @@ def test_certificates_get_other_names_and_another_ca(release):
     assert secret(release, "muster-peer-tls")["ca.crt"] == peers
 
 
-def test_the_changelog_takes_over_the_folder_of_the_previous_release(release):
-    """Delete this in 0.14.0. The folder lacks a rotated root token and the bucket's credentials."""
-    release.write("s3.env", "AWS_ACCESS_KEY_ID=made-up\n")
-    release.init("--backup-to=s3://backups/muster", "--environment-file=s3.env")
-    release.create_secrets()
-    release.kubectl("patch", "secret", "muster", "--patch", json.dumps({"stringData": {"root-token": "rotated"}}))
-    before = release.kubectl("get", "secrets", "--output=yaml")
-    guide.run(
-        release,
-        "mv installation muster-secrets && cd muster-secrets && mv values.yaml ../muster.yaml && mv root-token keys"
-        " && mv keys/backup-key keys/authority.pub . && rm -r namespace environment keys/history.json bundles",
-    )
-
-    steps = re.search(r"### Take over muster-secrets.*?```sh\n(.*?)```", (ROOT / "CHANGELOG.md").read_text(), re.DOTALL)
-    release.run("bash", "-ec", steps[1].replace("echo enterprise", f"echo {release.namespace}"))
-    assert release.kubectl("get", "secrets", "--output=yaml") == before
-    assert release.read("installation/root-token") == "rotated\n"
-    assert "made-up" in release.read("installation/environment")
-
-
 def test_the_directory_and_the_backups_restore_a_deleted_namespace(release):
     release.create_secrets()
     values = load(release.read(guide.VALUES))

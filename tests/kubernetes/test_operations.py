@@ -14,8 +14,8 @@ from rendering import CHART, HELM_3, ROOT, VALUES, guide_values
 from cluster import MUSTER, REPOSITORY, VERSION, until
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
-RELEASED_COMMIT = "c18066e9"
-RELEASED_LEVEL = 12
+RELEASED_COMMIT = "be7ca9f5"
+RELEASED_LEVEL = 13
 LEVEL = 13
 SHORT_DELAYS = {
     "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s", "shutdown-wait": "10s"},

@@ -37,7 +37,10 @@ pub(crate) struct Oracle {
     pub(crate) activation_counts: Option<[u64; ACTIVATION_STATES]>,
     /// Hash of the visible state after each entry: copies of the state would take too much memory.
     visible_hashes: Vec<u64>,
+    /// Clients know a request by the incarnation with which its process has started.
     applied: BTreeMap<RequestId, AppliedRequest>,
+    /// That first incarnation, by the replica and each later one.
+    first_incarnations: BTreeMap<(ReplicaId, u64), u64>,
     /// By replica: its newest incarnation, and the oldest request that it may retry.
     oldest_retries: BTreeMap<u64, (u64, u64)>,
     time: Timestamp,
@@ -72,6 +75,7 @@ impl Oracle {
             auth_model: AuthModel::default(),
             activation_counts: None,
             applied: BTreeMap::new(),
+            first_incarnations: BTreeMap::new(),
             oldest_retries: BTreeMap::new(),
             time: Timestamp(0),
             not_done: BTreeSet::new(),
@@ -92,6 +96,10 @@ impl Oracle {
         for replica in replicas {
             self.removed_replicas.entry(replica.0).or_insert(at);
         }
+    }
+
+    pub(crate) fn note_renewal(&mut self, replica: ReplicaId, first: u64, renewed: u64) {
+        self.first_incarnations.insert((replica, renewed), first);
     }
 
     pub(crate) fn apply_entry(&mut self, entry: &LogEntry) -> Result<(), Violation> {
@@ -126,6 +134,8 @@ impl Oracle {
         if !retired {
             oldest.1 = oldest.1.max(envelope.lowest_pending.min(id.sequence));
         }
+        let first = self.first_incarnations.get(&(id.replica, id.incarnation));
+        let id = RequestId { incarnation: first.copied().unwrap_or(id.incarnation), ..id };
         if retired || id.sequence < oldest.1 || self.applied.contains_key(&id) {
             return Ok(());
         }

@@ -1,6 +1,8 @@
 //! The applier of a process: applies committed entries to the state machine, sends responses to
 //! clients and reports progress to the core.
 
+use std::collections::BTreeSet;
+
 use muster_cluster::client_sessions::{AppliedResponse, ReplicatedState};
 use muster_cluster::core::Input;
 use muster_cluster::log::LogEntry;
@@ -54,7 +56,11 @@ impl Simulation {
         let Some(process) = self.process(node) else { return Ok(()) };
         let Some(work) = process.applier_jobs.pop_front() else { return Ok(()) };
         match work {
-            ApplierJob::Entries(entries) => self.apply_entries(node, &entries)?,
+            ApplierJob::Entries { entries, own } => {
+                for entry in &entries {
+                    self.apply_entry(node, entry, &own)?;
+                }
+            }
             ApplierJob::Install(meta) => self.install_snapshot(node, &meta)?,
             ApplierJob::CloseSessions(at, replicas) => {
                 if let Some(process) = self.process(node) {
@@ -70,29 +76,19 @@ impl Simulation {
         self.send_input(node, Input::Applied { index })
     }
 
-    fn apply_entries(&mut self, node: NodeIndex, entries: &[LogEntry]) -> Result<(), Violation> {
-        let mut done = Vec::new();
-        for entry in entries {
-            if let Some(sequence) = self.apply_entry(node, entry)? {
-                done.push(sequence);
-            }
-        }
-        if done.is_empty() {
-            return Ok(());
-        }
-        self.send_input(node, Input::ProposalsApplied { sequences: done })
-    }
-
-    /// Applies one entry. Returns its sequence if this process proposed it.
-    fn apply_entry(&mut self, node: NodeIndex, entry: &LogEntry) -> Result<Option<u64>, Violation> {
+    fn apply_entry(
+        &mut self,
+        node: NodeIndex,
+        entry: &LogEntry,
+        own: &BTreeSet<u64>,
+    ) -> Result<(), Violation> {
         let sketch = EntryDigest::of(entry);
         let index = entry.index;
         let now = self.now();
         self.trace.add_event(now, &[5, node as u64, index, sketch.digest]);
 
-        let Some(replica) = self.replicas.get(node) else { return Ok(None) };
-        let Some(process) = &replica.process else { return Ok(None) };
-        let incarnation = replica.incarnation;
+        let Some(replica) = self.replicas.get(node) else { return Ok(()) };
+        let Some(process) = &replica.process else { return Ok(()) };
         let term = process.leadership.term.max(entry.term);
         if self.checks.agreement.check_apply(node, term, process.applied, index, sketch)? {
             let disks = self.replicas.iter().map(|replica| replica.log_model.durable());
@@ -103,11 +99,11 @@ impl Simulation {
         }
 
         let world_time = self.true_time();
-        let Some(replica) = self.replicas.get_mut(node) else { return Ok(None) };
-        let Some(process) = &mut replica.process else { return Ok(None) };
+        let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
+        let Some(process) = &mut replica.process else { return Ok(()) };
         let outcome = match process.machine.apply(entry) {
             Ok(outcome) => outcome,
-            Err(error) => return require(false, "STM-1", || error.to_string()).map(|()| None),
+            Err(error) => return require(false, "STM-1", || error.to_string()),
         };
         process.applied = index;
         replica.highest_values.check_apply(node, index, process.machine.time().0)?;
@@ -117,7 +113,7 @@ impl Simulation {
             self.checks.state_equality.check_state(node, index, hash)?;
         }
 
-        let Some(outcome) = outcome else { return Ok(None) };
+        let Some(outcome) = outcome else { return Ok(()) };
         let mut fold = StableHasher::new();
         if let Some(answer) = &outcome.response {
             fold.add_number(answer.index);
@@ -126,16 +122,13 @@ impl Simulation {
         }
         self.checks.state_equality.check_response(node, index, fold.finish())?;
 
-        let request = outcome.request;
-        if request.replica != replica_id(node) || request.incarnation != incarnation {
-            return Ok(None);
+        if !own.contains(&index) {
+            return Ok(());
         }
-        self.deliver_response(node, request.sequence, outcome.response)?;
-        Ok(Some(request.sequence))
+        self.deliver_response(node, outcome.request.sequence, outcome.response)
     }
 
-    /// A request was applied, or its response came with a snapshot. EXO-3: while its process waits,
-    /// the response must be stored.
+    /// EXO-3: while a process waits for a request, its response must be stored.
     fn deliver_response(
         &mut self,
         node: NodeIndex,
@@ -175,24 +168,11 @@ impl Simulation {
         process.applied = meta.index;
         replica.highest_values.check_apply(node, meta.index, meta.time.0)?;
         let hash = process.state_hash();
+        let incarnation = process.machine.incarnation_of(replica_id(node));
         self.counters.installs += 1;
         self.print_trace(|| format!("{node} installed the snapshot at {}", meta.index));
         self.checks.state_equality.check_state(node, meta.index, hash)?;
-        self.deliver_snapshot_responses(node)
-    }
-
-    /// A snapshot may contain responses to requests whose entries this process never applies.
-    fn deliver_snapshot_responses(&mut self, node: NodeIndex) -> Result<(), Violation> {
-        let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
-        let Some(process) = &mut replica.process else { return Ok(()) };
-        let responses = process.machine.stored_responses(replica_id(node), replica.incarnation);
-        let responses: Vec<_> =
-            responses.map(|(sequence, answer)| (sequence, answer.cloned())).collect();
-        let sequences = responses.iter().map(|(sequence, _)| *sequence).collect();
-        for (sequence, answer) in responses {
-            self.deliver_response(node, sequence, answer)?;
-        }
-        self.send_input(node, Input::ProposalsApplied { sequences })
+        self.send_input(node, Input::SessionLoaded { incarnation })
     }
 
     /// A linearizable read can be served once `index` is applied.

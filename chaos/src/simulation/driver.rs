@@ -43,6 +43,9 @@ impl Simulation {
             ProcessEvent::PeerDown(peer) => {
                 self.send_input(node, Input::PeerDown(replica_id(peer)))
             }
+            ProcessEvent::IncarnationStored(number) => {
+                self.send_input(node, Input::IncarnationStored(number))
+            }
             ProcessEvent::RunCore => self.run_core(node),
             ProcessEvent::WriteDone(turn) => self.finish_write(node, turn),
             ProcessEvent::ApplyDone => self.finish_apply(node),
@@ -154,7 +157,10 @@ impl Simulation {
                 };
                 self.send(node, node_of(to), lane, payload);
             }
-            Output::Apply { entries } => self.queue_apply(node, ApplierJob::Entries(entries)),
+            Output::Apply { entries, own } => {
+                self.queue_apply(node, ApplierJob::Entries { entries, own });
+            }
+            Output::StoreIncarnation(number) => self.store_incarnation(node, number),
             Output::Install { meta } => self.queue_apply(node, ApplierJob::Install(meta)),
             Output::ReadAt { ticket, index } => return self.release_reads(node, ticket, index),
             Output::ProposalDropped { sequence, sent } => {
@@ -198,6 +204,14 @@ impl Simulation {
             Output::Removed => self.handle_removal(node),
         }
         Ok(())
+    }
+
+    fn store_incarnation(&mut self, node: NodeIndex, number: u64) {
+        let Some(replica) = self.replicas.get_mut(node) else { return };
+        replica.stored_incarnation = number;
+        self.oracle.note_renewal(replica_id(node), replica.incarnation, number);
+        let after = self.rng.disk.between(self.plan.disk.sync_min, self.plan.disk.sync_max);
+        self.schedule_process_event(node, after, ProcessEvent::IncarnationStored(number));
     }
 
     fn handle_leadership(

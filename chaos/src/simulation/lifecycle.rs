@@ -2,7 +2,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use muster_cluster::client_sessions::ReplicatedState;
-use muster_cluster::core::{Core, CoreConfig, CoreError, Leadership, SnapshotPolicy, reconcile};
+use muster_cluster::core::{
+    Core, CoreConfig, CoreError, Input, Leadership, SnapshotPolicy, reconcile,
+};
 use muster_cluster::disk::DiskSpaceMonitor;
 use muster_cluster::log::{FileLog, LoadedLog, LogError, LogStore};
 use muster_cluster::pending::{PendingProposals, PendingRequests};
@@ -48,7 +50,8 @@ impl Simulation {
         let (founders, members) = self.machines.configured_members();
         let seed = self.plan.seed;
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
-        replica.incarnation += 1;
+        replica.stored_incarnation += 1;
+        replica.incarnation = replica.stored_incarnation;
         replica.highest_values.check_start(node, replica.incarnation)?;
         let config = CoreConfig {
             group: GROUP,
@@ -100,6 +103,8 @@ impl Simulation {
         if process.applied > 0 {
             self.checks.state_equality.check_state(node, process.applied, process.state_hash())?;
         }
+        let loaded =
+            Input::SessionLoaded { incarnation: process.machine.incarnation_of(replica_id(node)) };
         replica.process = Some(process);
 
         let incarnation = replica.incarnation;
@@ -112,7 +117,7 @@ impl Simulation {
             self.events.schedule_after(after, Event::Dial(node, peer));
         }
         self.schedule_repeated_crash(node);
-        Ok(())
+        self.send_input(node, loaded)
     }
 
     fn schedule_repeated_crash(&mut self, node: NodeIndex) {

@@ -8,8 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_cluster::client_sessions::Envelope;
-use muster_cluster::core::{MembershipPolicy, Proposal};
+use muster_cluster::core::{MembershipPolicy, Payload, Proposal};
 use muster_cluster::group::{MayBeDone, ProposeError};
 use muster_cluster::members::{
     Conf, GroupRecord, MemberRecord, MembershipCommand, MembershipOutcome, MembershipRejection,
@@ -243,7 +242,7 @@ impl Simulation {
         );
         let encoded = MembershipRequest { initial_voters: founders, command }.encode();
 
-        let Ok(AdmittedProposal { sequence, lowest_pending: lowest_open, .. }) =
+        let Ok(AdmittedProposal { sequence, lowest_pending, .. }) =
             process.proposals.admit(encoded.len())
         else {
             return;
@@ -254,8 +253,13 @@ impl Simulation {
         let request = RequestId { replica: replica_id(node), incarnation, sequence };
         self.machines.risky_requests.extend(is_risky.then_some(request));
         self.machines.pending_requests.push(request);
-        let data = Envelope::with_membership_request(request, lowest_open, encoded).write();
-        process.new_proposals.push(Proposal { sequence, data, grows_state: false });
+        let payload = Payload::MembershipRequest(encoded);
+        process.new_proposals.push(Proposal {
+            sequence,
+            lowest_pending,
+            payload,
+            grows_state: false,
+        });
         self.schedule_process_event(node, 0, ProcessEvent::Propose);
     }
 

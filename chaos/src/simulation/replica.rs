@@ -1,11 +1,11 @@
 //! One replica: its persistent parts, and its current process.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster_cluster::client_sessions::{Envelope, ReplicatedState};
-use muster_cluster::core::{Core, Input, Leadership, Proposal};
+use muster_cluster::client_sessions::ReplicatedState;
+use muster_cluster::core::{Core, Input, Leadership, Payload, Proposal};
 use muster_cluster::disk::{DiskSpace, DiskSpaceMonitor};
 use muster_cluster::impairment::Impairment;
 use muster_cluster::log::{EntryId, FileLog, LogBatch, LogEntry};
@@ -42,7 +42,9 @@ pub(crate) struct Replica {
     pub(crate) may_be_corrupt: bool,
     /// It detected the corruption and does not start again.
     pub(crate) is_corrupt: bool,
+    /// The incarnation with which its process has started.
     pub(crate) incarnation: u64,
+    pub(crate) stored_incarnation: u64,
     pub(crate) highest_values: HighestValues,
     /// Offset of the wall clock, microseconds.
     pub(crate) clock_offset: i64,
@@ -74,6 +76,7 @@ impl Replica {
             may_be_corrupt: false,
             is_corrupt: false,
             incarnation: 0,
+            stored_incarnation: 0,
             highest_values: HighestValues::default(),
             clock_offset,
             clock_drift,
@@ -99,7 +102,10 @@ pub(crate) enum LogWriterJob {
 
 #[derive(Debug)]
 pub(crate) enum ApplierJob {
-    Entries(Vec<LogEntry>),
+    Entries {
+        entries: Vec<LogEntry>,
+        own: BTreeSet<u64>,
+    },
     Install(SnapshotMeta),
     /// The entry at this index removes these replicas.
     CloseSessions(u64, Vec<ReplicaId>),
@@ -208,11 +214,11 @@ impl Process {
         grows: bool,
     ) -> Option<RequestId> {
         let admitted = self.proposals.admit(command.len()).ok()?;
-        let AdmittedProposal { sequence, lowest_pending: lowest_open, result: told } = admitted;
+        let AdmittedProposal { sequence, lowest_pending, result: told } = admitted;
         let request = RequestId { replica, incarnation, sequence };
         self.writes.insert(sequence, PendingOperation { operation, response: told });
-        let data = Envelope::new(request, lowest_open, command).write();
-        self.new_proposals.push(Proposal { sequence, data, grows_state: grows });
+        let payload = Payload::Command(command);
+        self.new_proposals.push(Proposal { sequence, lowest_pending, payload, grows_state: grows });
         Some(request)
     }
 

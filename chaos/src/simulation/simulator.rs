@@ -60,6 +60,7 @@ pub(crate) enum ProcessEvent {
     PeerDown(NodeIndex),
     /// The core processes its queued inputs.
     RunCore,
+    IncarnationStored(u64),
     /// The log writer's current write ends, if it still has this number.
     WriteDone(u64),
     /// The applier's current job ends.

@@ -1,18 +1,19 @@
 //! One machine with its disk, and the process that runs there.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use muster_cluster::client_sessions::{Envelope, ReplicatedState};
 use muster_cluster::copies::{Caller, KnownReplicas, Newcomers, Phase, ProcessId, StartCheck};
 use muster_cluster::core::{
-    APPEND_WINDOW_BYTES, Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal,
-    RaftRole, SnapshotPolicy,
+    APPEND_WINDOW_BYTES, Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Payload,
+    Proposal, RaftRole, SnapshotPolicy,
 };
 use muster_cluster::log::{LoadedLog, LogBatch, LogEntry};
 use muster_cluster::members::{MembershipCommand, MembershipRequest, Placement};
 use muster_cluster::state_machine::StateMachine;
-use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId};
+use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, Timestamp};
+use muster_hooks::mutant;
 use muster_log::command::Kind;
 use muster_log::{Command, Internal, Reply, caller, reply};
 use muster_replica::Machine;
@@ -21,7 +22,8 @@ use prost::Message as _;
 
 use super::joins::{REPLACE_AFTER, home_of};
 use super::world::TICK;
-use crate::simulation::event_queue::Micros;
+use crate::load::commands::START_SECONDS;
+use crate::simulation::event_queue::{Micros, SECONDS};
 use crate::simulation::replica::replica_id;
 
 /// The position of a host in the world. The original of the replica `n` has the address `n`.
@@ -56,6 +58,18 @@ pub(super) struct Host {
     pub(super) process: Option<Process>,
     /// When its service manager starts the next process.
     pub(super) starts_at: Option<Micros>,
+    /// The error of its wall clock, in microseconds.
+    pub(super) clock_offset: i64,
+}
+
+impl Host {
+    pub(super) fn clock(&self, now: Micros) -> ClockReading {
+        let wall = START_SECONDS.unsigned_abs() * SECONDS + now;
+        ClockReading {
+            wall: Timestamp(wall.saturating_add_signed(self.clock_offset)),
+            monotonic: now,
+        }
+    }
 }
 
 /// What a step of a process has caused outside of it.
@@ -69,6 +83,10 @@ pub(super) enum Effect {
     },
     /// The command with this sequence number was applied, and not rejected.
     Done {
+        sequence: u64,
+    },
+    /// The request with this sequence number got the response to another command.
+    ForeignResponse {
         sequence: u64,
     },
     /// Its leader lacks an entry that it has as committed.
@@ -97,6 +115,10 @@ pub(super) struct Process {
     state: ReplicatedState<Machine>,
     unsynced: VecDeque<(u64, LogBatch)>,
     sequence: u64,
+    /// The commands that it has proposed, by their sequence numbers.
+    commands: BTreeMap<u64, Bytes>,
+    /// The command of each applied entry, by its index.
+    applied: BTreeMap<u64, Bytes>,
     ticket: u64,
     /// The newest confirmed read, and the index that it must see.
     read: (u64, u64),
@@ -115,6 +137,9 @@ impl Process {
         now: Micros,
     ) -> Result<Self, CoreError> {
         host.disk.incarnation += 1;
+        if mutant!(IncarnationFromClock) {
+            host.disk.incarnation = host.disk.incarnation.max(host.clock(now).wall.0 / SECONDS);
+        }
         let initial_voters: Vec<GroupMember> = (0..voters).map(replica_id).map(member).collect();
         let mut members = initial_voters.clone();
         if !members.contains(&member(host.replica)) {
@@ -166,6 +191,8 @@ impl Process {
             state: ReplicatedState::empty(),
             unsynced: VecDeque::new(),
             sequence: 0,
+            commands: BTreeMap::new(),
+            applied: BTreeMap::new(),
             ticket: 0,
             read: (0, 0),
         })
@@ -190,11 +217,17 @@ impl Process {
         let caller = Some(muster_log::Caller { who });
         let command = Command { caller, kind: Some(kind), ..Command::default() };
 
+        let command = Bytes::from(command.encode_to_vec());
+        let sequence = self.submit(Payload::Command(command.clone()));
+        self.commands.insert(sequence, command);
+        sequence
+    }
+
+    fn submit(&mut self, payload: Payload) -> u64 {
         self.sequence += 1;
         let sequence = self.sequence;
-        let request = RequestId { replica: self.replica, incarnation: self.incarnation, sequence };
-        let data = Envelope::new(request, 0, command.encode_to_vec().into()).write();
-        self.inbox.push(Input::Propose(vec![Proposal { sequence, data, grows_state: false }]));
+        let proposal = Proposal { sequence, lowest_pending: 0, payload, grows_state: false };
+        self.inbox.push(Input::Propose(vec![proposal]));
         sequence
     }
 
@@ -209,12 +242,7 @@ impl Process {
             standby: false,
         };
         let encoded = MembershipRequest { initial_voters: Vec::new(), command }.encode();
-
-        self.sequence += 1;
-        let sequence = self.sequence;
-        let request = RequestId { replica: self.replica, incarnation: self.incarnation, sequence };
-        let data = Envelope::with_membership_request(request, 0, encoded).write();
-        self.inbox.push(Input::Propose(vec![Proposal { sequence, data, grows_state: false }]));
+        self.submit(Payload::MembershipRequest(encoded));
     }
 
     /// Begins a linearizable read, and returns its ticket.
@@ -238,7 +266,11 @@ impl Process {
         self.inbox.push(Input::Persisted { number });
     }
 
-    pub(super) fn step(&mut self, clock: ClockReading) -> Result<Vec<Effect>, String> {
+    pub(super) fn step(
+        &mut self,
+        clock: ClockReading,
+        disk: &mut Disk,
+    ) -> Result<Vec<Effect>, String> {
         let mut outputs = Vec::new();
         let inputs = std::mem::take(&mut self.inbox);
         match self.core.step(clock, inputs, &mut outputs) {
@@ -252,7 +284,11 @@ impl Process {
             match output {
                 Output::Persist { number, batch } => self.unsynced.push_back((number, batch)),
                 Output::Send { to, payload, .. } => effects.push(Effect::Send { to, payload }),
-                Output::Apply { entries } => self.apply(&entries, &mut effects)?,
+                Output::Apply { entries, own } => self.apply(&entries, &own, &mut effects)?,
+                Output::StoreIncarnation(number) => {
+                    disk.incarnation = number;
+                    self.inbox.push(Input::IncarnationStored(number));
+                }
                 Output::ReadAt { ticket, index } => self.read = (ticket, index),
                 Output::LeadershipChanged(now) if now.role == RaftRole::Leader => {
                     effects.push(Effect::Leads { term: now.term });
@@ -263,23 +299,31 @@ impl Process {
         Ok(effects)
     }
 
-    fn apply(&mut self, entries: &[LogEntry], effects: &mut Vec<Effect>) -> Result<(), String> {
-        let mut sequences = Vec::new();
+    fn apply(
+        &mut self,
+        entries: &[LogEntry],
+        own: &BTreeSet<u64>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), String> {
         for entry in entries {
             let applied = self.state.apply(entry).map_err(|error| error.to_string())?;
             let Some(outcome) = applied else { continue };
-            let RequestId { replica, incarnation, sequence } = outcome.request;
-            if replica != self.replica || incarnation != self.incarnation {
+            let envelope = Envelope::read(entry.data.clone()).map_err(|error| error.to_string())?;
+            self.applied.insert(entry.index, envelope.command);
+            if !own.contains(&entry.index) {
                 continue;
             }
 
-            sequences.push(sequence);
-            let reply = outcome.response.and_then(|it| Reply::decode(it.response).ok()?.kind);
+            let sequence = outcome.request.sequence;
+            let Some(response) = outcome.response else { continue };
+            if self.applied.get(&response.index) != self.commands.get(&sequence) {
+                effects.push(Effect::ForeignResponse { sequence });
+            }
+            let reply = Reply::decode(response.response).ok().and_then(|reply| reply.kind);
             if reply.is_some_and(|kind| !matches!(kind, reply::Kind::Rejected(_))) {
                 effects.push(Effect::Done { sequence });
             }
         }
-        self.inbox.push(Input::ProposalsApplied { sequences });
         self.inbox.push(Input::Applied { index: self.state.index() });
         Ok(())
     }

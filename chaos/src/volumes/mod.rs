@@ -9,6 +9,8 @@
 //!
 //! - `OneLeader`, `NoLostWrite`: A term has one leader, and no acknowledged write is lost while copies run.
 //!   Mutants: `LaterProcessWins`.
+//! - `OwnResponse`: Each response belongs to its request, also after wrong clocks and crash loops.
+//!   Mutants: `IncarnationFromClock`.
 //! - `CopyStaysOut`: A copy acknowledges nothing, and stays out once it can reach the group. An empty copy
 //!   is never admitted. Mutants: `NewcomerAlwaysAdmitted`.
 //! - `OriginalServes`: No original is taken for a copy or an old disk. A majority serves after the disks
@@ -29,10 +31,11 @@ use crate::history::TestResult;
 use crate::report;
 
 /// The invariants that may detect each mutant.
-const MUTANTS: [(Mutant, &[Invariant]); 3] = [
+const MUTANTS: [(Mutant, &[Invariant]); 4] = [
     (Mutant::LaterProcessWins, &[Invariant::OneLeader, Invariant::NoLostWrite]),
     (Mutant::RollbackUnnoticed, &[Invariant::AgentKeepsPolicies]),
     (Mutant::NewcomerAlwaysAdmitted, &[Invariant::CopyStaysOut]),
+    (Mutant::IncarnationFromClock, &[Invariant::OwnResponse]),
 ];
 /// A mutant that this many seeds do not detect is missed.
 const MUTANT_SEEDS: u64 = 100;
@@ -61,6 +64,8 @@ enum Invariant {
     OneLeader,
     /// The group has every acknowledged write, unless its disks were set back.
     NoLostWrite,
+    /// Each response belongs to its request.
+    OwnResponse,
     /// A copy acknowledges nothing, and stays out once it can reach the group.
     CopyStaysOut,
     /// No original is taken for a copy or an old disk, and all serve after the faults.

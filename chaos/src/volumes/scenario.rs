@@ -1,5 +1,6 @@
-//! The course of one simulation: a calm start, a backup of all volumes, copies beside the group, and
-//! finally all disks reverted to that backup, with or without an automatic replacement in between.
+//! The course of one simulation: a calm start, one old disk after a power failure, a backup of all volumes,
+//! copies beside the group, and finally all disks reverted to that backup, with or without an automatic
+//! replacement in between.
 //!
 //! The originals have at most one fault at a time. If all of them had lost their memory while a copy
 //! starts, no rule could tell it from a replica that has moved.
@@ -25,6 +26,9 @@ use crate::simulation::replica::replica_id;
 
 /// For an election, after the connections of a dead host have expired.
 const RECOVERY: Micros = 15 * SECONDS;
+
+/// A hardware clock that runs in local time is off by this much.
+const CLOCK_ERROR: i64 = 2 * 3600 * 1_000_000;
 
 pub(super) struct Outcome {
     pub(super) writes: usize,
@@ -54,6 +58,9 @@ pub(super) fn run(seed: u64, is_traced: bool) -> Outcome {
     };
 
     scenario.set_up();
+    if voters > 1 {
+        scenario.restore_one_disk_after_an_outage();
+    }
     let backup = scenario.back_up_volumes();
     scenario.run_copies(&backup);
     let writes = scenario.world.done.len();
@@ -161,6 +168,45 @@ impl Scenario {
         self.commit(0, |_| Kind::EnrollCluster(enrollment.clone()));
         self.changes_policies = true;
         self.pass(SECONDS);
+    }
+
+    /// No peer remembers the longer log then, so the old disk takes part. Its counter of starts is behind
+    /// the group's, and its clock need not make up for that.
+    fn restore_one_disk_after_an_outage(&mut self) {
+        let at = self.world.rng.index(self.world.voters);
+        self.start_badly(at);
+        let Some(old) = self.world.hosts.get(at).map(|host| host.disk.clone()) else { return };
+        for _ in 0..self.world.rng.between(1, 2) {
+            self.world.crash_repeatedly(at, 1);
+            self.commit(at, |now| registration(&format!("probe-{now}")));
+        }
+        // The old disk forgets its acknowledgements, so the others must have each entry without it.
+        self.world.stop(at, None);
+        let other = (at + 1) % self.world.voters;
+        self.commit(other, |now| registration(&format!("probe-{now}")));
+
+        for each in 0..self.world.voters {
+            self.world.stop(each, Some(self.world.now + TICK));
+        }
+        if let Some(host) = self.world.hosts.get_mut(at) {
+            host.disk = old;
+            host.starts_at = Some(self.world.now + 3 * SECONDS);
+        }
+        let offset = self.world.rng.pick(&[0, 0, -CLOCK_ERROR, CLOCK_ERROR]).unwrap_or(0);
+        self.world.set_clock_offset(at, offset);
+        self.pass(4 * SECONDS);
+        self.check_writes();
+        self.world.set_clock_offset(at, 0);
+    }
+
+    /// With a clock that is ahead, in a crash loop, or normally.
+    fn start_badly(&mut self, at: Address) {
+        let (offset, starts) =
+            self.world.rng.pick(&[(CLOCK_ERROR, 1), (0, 200), (0, 1)]).unwrap_or((0, 1));
+        self.world.set_clock_offset(at, offset);
+        self.world.crash_repeatedly(at, starts);
+        self.world.set_clock_offset(at, 0);
+        self.commit(at, |now| registration(&format!("probe-{now}")));
     }
 
     /// Tools copy one volume after the other.

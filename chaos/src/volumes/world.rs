@@ -7,12 +7,11 @@ use muster_cluster::copies::{
     Answer, Phase, ProcessId, RejectionReason, StartCheck, StartDecision,
 };
 use muster_cluster::core::Input;
-use muster_cluster::types::{ClockReading, ReplicaId, Timestamp};
+use muster_cluster::types::ReplicaId;
 
 use super::Invariant;
 use super::host::{Address, Disk, Effect, Host, Process};
 use super::joins::home_of;
-use crate::load::commands::START_SECONDS;
 use crate::random::SeededRng;
 use crate::report;
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -71,7 +70,15 @@ impl World {
         starts_at: Micros,
     ) {
         let starts_at = Some(starts_at);
-        let host = Host { replica, disk, configured, is_cut_off: false, process: None, starts_at };
+        let host = Host {
+            replica,
+            disk,
+            configured,
+            is_cut_off: false,
+            process: None,
+            starts_at,
+            clock_offset: 0,
+        };
         self.hosts.push(host);
     }
 
@@ -103,6 +110,21 @@ impl World {
         self.trace(&format!("host {at} is cut off: {is_cut_off}"));
         if let Some(host) = self.hosts.get_mut(at) {
             host.is_cut_off = is_cut_off;
+        }
+    }
+
+    pub(super) fn set_clock_offset(&mut self, at: Address, offset: i64) {
+        self.trace(&format!("the clock of host {at} is off by {offset} µs"));
+        if let Some(host) = self.hosts.get_mut(at) {
+            host.clock_offset = offset;
+        }
+    }
+
+    /// Starts and ends processes faster than the clock counts seconds. The host then starts normally.
+    pub(super) fn crash_repeatedly(&mut self, at: Address, count: u64) {
+        for _ in 0..count {
+            self.stop(at, Some(self.now));
+            self.start_if_due(at);
         }
     }
 
@@ -328,8 +350,7 @@ impl World {
     }
 
     fn step(&mut self, at: Address) {
-        let wall = Timestamp(START_SECONDS.unsigned_abs() * SECONDS + self.now);
-        let clock = ClockReading { wall, monotonic: self.now };
+        let Some(clock) = self.hosts.get(at).map(|host| host.clock(self.now)) else { return };
         let syncs = self.rng.permille(600);
         let Some(Host { process: Some(process), disk, .. }) = self.hosts.get_mut(at) else {
             return;
@@ -342,7 +363,7 @@ impl World {
         }
 
         let id = process.id;
-        match process.step(clock) {
+        match process.step(clock, disk) {
             Ok(effects) => effects.into_iter().for_each(|effect| self.execute(at, id, effect)),
             Err(error) => {
                 if at < self.voters {
@@ -381,6 +402,11 @@ impl World {
                     );
                 }
                 self.stop(at, None);
+            }
+            Effect::ForeignResponse { sequence } => {
+                let text =
+                    format!("request {sequence} of host {at} got the response to another one");
+                self.violate(Invariant::OwnResponse, &text);
             }
             Effect::Done { sequence } => {
                 self.done.insert((id.0, sequence));

@@ -195,6 +195,8 @@ mutants! {
     RollbackUnnoticed,
     /// An empty disk joins although the member of its name responds.
     NewcomerAlwaysAdmitted,
+    /// A process takes its incarnation from its disk and its clock, and believes every entry that has it.
+    IncarnationFromClock,
     ;
     // Taking turns to restart.
     /// The lease of a rollout blocks the voters of other releases, whatever the count says.

@@ -244,18 +244,8 @@ impl<M: StateMachine> ReplicatedState<M> {
         Some(response)
     }
 
-    /// The stored responses of one process. After a snapshot was installed, a process finds the
-    /// results of its own requests here.
-    pub fn stored_responses(
-        &self,
-        replica: ReplicaId,
-        incarnation: u64,
-    ) -> impl Iterator<Item = (u64, Option<&AppliedResponse>)> {
-        self.sessions
-            .get(&replica.0)
-            .filter(|session| session.incarnation == incarnation)
-            .into_iter()
-            .flat_map(|session| &session.responses)
-            .map(|(sequence, applied)| (*sequence, applied.as_ref()))
+    /// The highest incarnation with which a replica has sent a command; 0 if it has sent none.
+    pub fn incarnation_of(&self, replica: ReplicaId) -> u64 {
+        self.sessions.get(&replica.0).map_or(0, |session| session.incarnation)
     }
 }

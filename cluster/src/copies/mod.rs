@@ -24,8 +24,6 @@
 //! - Each replica tells its peers up to which index its log is committed and synced. They reject
 //!   the replica if its log later ends before that index. A crash never loses synced entries, so a
 //!   shorter log must come from an older copy of the disk.
-//! - An incarnation is at least the Unix time of its start. An old disk would otherwise repeat the
-//!   request IDs of later starts.
 //! - Without a leader, a replica lets a peer with more committed entries campaign first. Volume
 //!   snapshots are taken at slightly different times, so the replicas with older data could
 //!   otherwise elect one of themselves.

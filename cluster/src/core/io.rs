@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -51,11 +52,13 @@ pub enum Input {
         /// Sequence number of the proposal.
         sequence: u64,
     },
-    /// Proposals of this replica were applied and must not be sent again.
-    ProposalsApplied {
-        /// Their sequence numbers.
-        sequences: Vec<u64>,
+    /// The state was loaded from a snapshot, at the start or for [`Output::Install`].
+    SessionLoaded {
+        /// [`crate::client_sessions::ReplicatedState::incarnation_of`] this replica.
+        incarnation: u64,
     },
+    /// The number of an [`Output::StoreIncarnation`] is persisted.
+    IncarnationStored(u64),
     /// A linearizable read. The core responds with [`Output::ReadAt`].
     Read {
         /// Increases with every read; one response covers all tickets up to its own.
@@ -111,10 +114,26 @@ pub enum Input {
 #[derive(Clone, Debug)]
 pub struct Proposal {
     pub sequence: u64,
-    /// The encoded [`crate::client_sessions::Envelope`] for the log.
-    pub data: Bytes,
+    /// No request of this process with a smaller sequence number waits for its response.
+    pub lowest_pending: u64,
+    pub payload: Payload,
     /// It lets the state grow: a leader with little free disk space rejects it.
     pub grows_state: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum Payload {
+    /// For the state machine.
+    Command(Bytes),
+    /// An encoded [`crate::members::MembershipRequest`].
+    MembershipRequest(Bytes),
+}
+
+impl Payload {
+    pub fn bytes(&self) -> &Bytes {
+        let (Self::Command(bytes) | Self::MembershipRequest(bytes)) = self;
+        bytes
+    }
 }
 
 /// An action for the driver. Actions must be executed in order.
@@ -137,8 +156,13 @@ pub enum Output {
     Apply {
         /// Commands, and Raft's own entries with empty `data`.
         entries: Vec<LogEntry>,
+        /// The indexes of the entries whose responses belong to proposals of this process.
+        own: BTreeSet<u64>,
     },
-    /// Replace the state by a stored snapshot. Respond with [`Input::Applied`] of its index.
+    /// Replace the incarnation in the data folder. Respond with [`Input::IncarnationStored`].
+    StoreIncarnation(u64),
+    /// Replace the state by a stored snapshot. Respond with [`Input::SessionLoaded`], and then with
+    /// [`Input::Applied`] of its index.
     Install { meta: SnapshotMeta },
     /// Reads up to this ticket may be served once `index` is applied.
     ReadAt {

@@ -24,7 +24,8 @@ use super::{Core, CoreConfig, CoreError, raft_conf};
 use crate::client_sessions::{self, Envelope};
 use crate::log::LoadedLog;
 use crate::members::{
-    Conf, GroupRecord, LogPosition, MembershipCommand, MembershipRequest, StoredConf,
+    Conf, GroupRecord, LogPosition, MembershipCommand, MembershipOutcome, MembershipRequest,
+    StoredConf,
 };
 use crate::snapshot::SnapshotMeta;
 use crate::types::{GroupMember, ReplicaId, Timestamp};
@@ -164,6 +165,7 @@ impl Core {
     pub(super) fn apply_membership_entries(
         &mut self,
         entries: &[Entry],
+        own: &BTreeSet<u64>,
         out: &mut Vec<Output>,
     ) -> Result<(), CoreError> {
         for entry in entries {
@@ -181,7 +183,11 @@ impl Core {
                 EntryType::EntryNormal
                     if client_sessions::is_membership_context(&entry.context) =>
                 {
-                    self.apply_membership_request(entry, out)?;
+                    let (sequence, outcome) = self.apply_membership_request(entry, out)?;
+                    // The record is published before the result, so that the caller sees the change.
+                    if own.contains(&entry.index) {
+                        out.push(Output::MembershipApplied { sequence, outcome });
+                    }
                 }
                 EntryType::EntryNormal | EntryType::EntryConfChange => {}
             }
@@ -193,11 +199,12 @@ impl Core {
         self.membership.own_removal.as_ref().is_none_or(|leaving| index < leaving.index)
     }
 
+    /// Returns the sequence number of the request, and its outcome.
     fn apply_membership_request(
         &mut self,
         entry: &Entry,
         out: &mut Vec<Output>,
-    ) -> Result<(), CoreError> {
+    ) -> Result<(u64, MembershipOutcome), CoreError> {
         let unknown = CoreError::UnknownEntry { index: entry.index };
         let envelope = Envelope::read(entry.data.clone()).ok().ok_or(unknown)?;
         let unknown = CoreError::UnknownEntry { index: entry.index };
@@ -214,14 +221,8 @@ impl Core {
         let group = Arc::make_mut(&mut self.membership.record);
         let outcome = group.apply(position, request_id, request, &self.membership.conf);
 
-        // Publish the record before the result, so that the caller sees the change.
         self.publish_membership(entry.index, tombstones_before, out);
-        let me = (self.config.me, self.config.incarnation);
-        if request_id.is_some() && (id.replica, id.incarnation) == me {
-            self.proposals.remove_applied(&[id.sequence]);
-            out.push(Output::MembershipApplied { sequence: id.sequence, outcome });
-        }
-        Ok(())
+        Ok((id.sequence, outcome))
     }
 
     fn apply_conf_change(&mut self, entry: &Entry, out: &mut Vec<Output>) -> Result<(), CoreError> {
@@ -271,16 +272,6 @@ impl Core {
         let Some(record) = record else { return };
         self.membership.record = Arc::new(record);
         out.push(self.membership.to_output());
-
-        let me = (self.config.me, self.config.incarnation);
-        for (request, outcome) in &self.membership.record.outcomes {
-            if (request.replica, request.incarnation) == me {
-                let sequence = request.sequence;
-                let outcome = outcome.clone();
-                self.proposals.remove_applied(&[sequence]);
-                out.push(Output::MembershipApplied { sequence, outcome });
-            }
-        }
     }
 
     /// Removes this replica once a majority of the remaining voters knows that the removal is

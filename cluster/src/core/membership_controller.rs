@@ -406,11 +406,7 @@ impl Core {
         let group = &self.membership.record;
         let initial_voters =
             if group.revision == 0 { group.initial_voters.clone() } else { Vec::new() };
-        let request = RequestId {
-            replica: self.config.me,
-            incarnation: self.config.incarnation,
-            sequence: 0,
-        };
+        let request = RequestId { replica: self.config.me, incarnation: 0, sequence: 0 };
         let request_bytes = MembershipRequest { initial_voters, command }.encode();
         let data = Envelope::with_membership_request(request, 0, request_bytes).write();
         let context =

@@ -22,6 +22,7 @@ mod clock;
 mod config;
 mod contacts;
 mod formats;
+mod incarnation;
 mod io;
 mod leadership_transfer;
 mod log_time;
@@ -58,7 +59,8 @@ use clock::GroupClock;
 pub use config::{CoreConfig, MembershipPolicy, SnapshotPolicy};
 pub use contacts::Contact;
 use contacts::Contacts;
-pub use io::{Input, Leadership, Output, Proposal, RaftRole};
+use incarnation::Incarnation;
+pub use io::{Input, Leadership, Output, Payload, Proposal, RaftRole};
 use longer_log::LongerLog;
 use membership::MembershipState;
 pub use membership::last_conf;
@@ -166,6 +168,7 @@ pub struct Core {
     campaigns_at_last_leader: u64,
     writes: PendingWrites,
     append_windows: AppendWindows,
+    incarnation: Incarnation,
     proposals: ProposalQueue,
     reads: ReadQueue,
     transfers: SnapshotTransfers,
@@ -224,8 +227,9 @@ impl Core {
                 node.raft.raft_log.committed,
             ),
             append_windows: AppendWindows::new(config.append_window_bytes),
+            incarnation: Incarnation::new(config.incarnation),
             proposals,
-            reads: ReadQueue::new(config.me, config.incarnation),
+            reads: ReadQueue::new(&config),
             transfers: SnapshotTransfers::new(config.incarnation),
             sources: SnapshotSources::default(),
             round_trips: RoundTrips::default(),
@@ -305,15 +309,20 @@ impl Core {
             Input::PeerUp(peer) => self.handle_peer_up(peer, out),
             Input::PeerDown(peer) => self.handle_peer_down(peer),
             Input::PeerStored { index } => self.note_longer_log(index),
-            Input::Propose(batch) => self.proposals.add(batch),
+            Input::Propose(batch) => {
+                for proposal in batch {
+                    self.incarnation.add(proposal, None);
+                }
+            }
             Input::ProposeConditional { after, proposal } => {
-                self.proposals.add_conditional(after, proposal);
+                self.incarnation.add(proposal, Some(after));
             }
             Input::CancelProposal { sequence } => {
-                let sent = self.proposals.cancel(sequence);
+                let sent = !self.incarnation.cancel(sequence) && self.proposals.cancel(sequence);
                 out.push(Output::ProposalDropped { sequence, sent });
             }
-            Input::ProposalsApplied { sequences } => self.proposals.remove_applied(&sequences),
+            Input::SessionLoaded { incarnation } => self.incarnation.note_seen(incarnation),
+            Input::IncarnationStored(number) => self.incarnation.note_stored(number),
             Input::Read { ticket } => self.reads.add(ticket),
             Input::Persisted { number } => self.persisted(number, out),
             Input::Applied { index } => {
@@ -357,6 +366,8 @@ impl Core {
     }
 
     fn flush(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        self.flush_waiting_proposals(out);
+
         let leads = self.node.raft.state == StateRole::Leader;
         let lacks_log_time = leads && !self.clock.is_known();
         let is_overloaded =
@@ -367,7 +378,7 @@ impl Core {
             tick: self.ticks,
             is_overloaded,
             is_disk_low: self.disk.is_low(),
-            incarnation: self.config.incarnation,
+            incarnation: self.incarnation.number(),
         };
         self.proposals.flush(&mut input, out);
 
@@ -490,7 +501,7 @@ impl Core {
             Kind::ForwardResponse(response) => {
                 // Each process numbers its requests from 1, so a response to a previous one must be
                 // ignored.
-                if response.incarnation == self.config.incarnation {
+                if response.incarnation == self.incarnation.number() {
                     self.proposals.handle_response(&response, out);
                 }
             }

@@ -2,14 +2,13 @@
 //! change of leader until they are applied. The client sessions remove duplicates.
 
 use std::collections::BTreeMap;
-use std::iter;
 
 use bytes::Bytes;
 use muster_hooks::{buggify, mutant};
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, StateRole};
 
-use super::io::{Output, Proposal};
+use super::io::Output;
 use super::message::{Forward, ForwardResponse, Kind};
 use super::raft_storage::RaftStorage;
 use crate::client_sessions::{self, Envelope};
@@ -18,6 +17,14 @@ use crate::types::{ReplicaId, Timestamp};
 /// Maximum size of the envelopes in a forward message, unless there is only one.
 const MAX_FORWARD_BYTES: usize = 1 << 20;
 const MAX_FORWARD_COUNT: usize = 4096;
+
+pub(super) struct EncodedProposal {
+    pub(super) sequence: u64,
+    /// The encoded [`Envelope`] for the log.
+    pub(super) data: Bytes,
+    pub(super) is_membership_request: bool,
+    pub(super) grows_state: bool,
+}
 
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct PendingProposal {
@@ -34,9 +41,8 @@ struct PendingProposal {
 }
 
 impl PendingProposal {
-    fn new(data: Bytes, grows_state: bool) -> Self {
-        let is_membership_request =
-            Envelope::read(data.clone()).is_ok_and(|envelope| envelope.is_membership_request());
+    fn new(proposal: EncodedProposal) -> Self {
+        let EncodedProposal { data, is_membership_request, grows_state, .. } = proposal;
         Self {
             data,
             appended: false,
@@ -49,8 +55,8 @@ impl PendingProposal {
         }
     }
 
-    fn conditional(data: Bytes, grows_state: bool) -> Self {
-        Self { is_conditional: true, ..Self::new(data, grows_state) }
+    fn conditional(proposal: EncodedProposal) -> Self {
+        Self { is_conditional: true, ..Self::new(proposal) }
     }
 
     /// Whether the proposal must be sent again to the leader of this term.
@@ -115,7 +121,7 @@ pub(super) struct ProposalQueue {
     queue: Vec<u64>,
     /// Conditional proposals for the next flush, with the index that must be the last one of the
     /// log.
-    conditional: Vec<(u64, Proposal)>,
+    conditional: Vec<(u64, EncodedProposal)>,
     forwarded: Vec<ForwardedBatch>,
     /// The term of the last flush that had a leader.
     term: u64,
@@ -136,14 +142,12 @@ pub(super) struct FlushInput<'a> {
 }
 
 impl ProposalQueue {
-    pub(super) fn add(&mut self, batch: Vec<Proposal>) {
-        for Proposal { sequence, data, grows_state } in batch {
-            self.pending.insert(sequence, PendingProposal::new(data, grows_state));
-            self.queue.push(sequence);
-        }
+    pub(super) fn add(&mut self, proposal: EncodedProposal) {
+        self.queue.push(proposal.sequence);
+        self.pending.insert(proposal.sequence, PendingProposal::new(proposal));
     }
 
-    pub(super) fn add_conditional(&mut self, after: u64, proposal: Proposal) {
+    pub(super) fn add_conditional(&mut self, after: u64, proposal: EncodedProposal) {
         self.conditional.push((after, proposal));
     }
 
@@ -151,15 +155,14 @@ impl ProposalQueue {
     /// rest. `last` is the last log index; `None` if nothing can be appended now.
     fn queue_conditional(&mut self, last: Option<u64>, out: &mut Vec<Output>) {
         let mut taken = false;
-        for (after, Proposal { sequence, data, grows_state }) in
-            std::mem::take(&mut self.conditional)
-        {
+        for (after, proposal) in std::mem::take(&mut self.conditional) {
+            let sequence = proposal.sequence;
             if taken || last != Some(after) {
                 out.push(Output::ProposalDropped { sequence, sent: false });
                 continue;
             }
             taken = true;
-            self.pending.insert(sequence, PendingProposal::conditional(data, grows_state));
+            self.pending.insert(sequence, PendingProposal::conditional(proposal));
             self.queue.insert(0, sequence);
         }
     }
@@ -172,9 +175,19 @@ impl ProposalQueue {
         Timestamp(self.newest_timestamp)
     }
 
-    pub(super) fn remove_applied(&mut self, sequences: &[u64]) {
-        for sequence in sequences {
-            self.pending.remove(sequence);
+    pub(super) fn data_of(&self, sequence: u64) -> Option<&Bytes> {
+        self.pending.get(&sequence).map(|proposal| &proposal.data)
+    }
+
+    /// Returns whether the proposal was pending.
+    pub(super) fn remove_applied(&mut self, sequence: u64) -> bool {
+        self.pending.remove(&sequence).is_some()
+    }
+
+    pub(super) fn drop_all(&mut self, out: &mut Vec<Output>) {
+        self.queue.clear();
+        for (sequence, proposal) in std::mem::take(&mut self.pending) {
+            out.push(Output::ProposalDropped { sequence, sent: proposal.may_be_appended() });
         }
     }
 
@@ -186,11 +199,10 @@ impl ProposalQueue {
 
     pub(super) fn add_forwarded(&mut self, from: ReplicaId, forward: Forward) {
         let Forward { sequences, envelopes, incarnation, growing } = forward;
-        if sequences.len() != envelopes.len() {
+        if sequences.len() != envelopes.len() || sequences.len() != growing.len() {
             return;
         }
 
-        let growing = growing.into_iter().chain(iter::repeat(false));
         let all = sequences.into_iter().zip(envelopes).zip(growing);
         let proposals = all.map(|((sequence, data), is_rejected_when_low)| {
             let envelope = Envelope::read(data.clone()).ok()?;

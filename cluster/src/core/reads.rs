@@ -7,12 +7,14 @@ use std::collections::VecDeque;
 use muster_hooks::mutant;
 use raft::{RawNode, StateRole};
 
+use super::CoreConfig;
 use super::io::Output;
 use super::raft_storage::RaftStorage;
-use crate::types::ReplicaId;
 
 /// The timeout doubles with each pending round. Beyond this number, the oldest one is given up.
 const ROUNDS_MAX: usize = 6;
+/// The tickets of clients begin at 1.
+const NO_TICKET: u64 = 0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TermLeader {
@@ -30,8 +32,8 @@ struct ReadRound {
 }
 
 pub(super) struct ReadQueue {
-    me: ReplicaId,
-    incarnation: u64,
+    /// Differs between processes, even if a restored disk repeats the incarnation.
+    process: [u64; 3],
     rounds: u64,
     /// The highest ticket that is not in a round yet.
     waiting: Option<u64>,
@@ -40,8 +42,16 @@ pub(super) struct ReadQueue {
 }
 
 impl ReadQueue {
-    pub(super) fn new(me: ReplicaId, incarnation: u64) -> Self {
-        Self { me, incarnation, rounds: 0, waiting: None, pending: VecDeque::new() }
+    pub(super) fn new(config: &CoreConfig) -> Self {
+        let process = [config.me.0, config.incarnation, config.seed];
+        Self { process, rounds: 0, waiting: None, pending: VecDeque::new() }
+    }
+
+    /// For a read of the core itself, which any round confirms.
+    pub(super) fn require_round(&mut self) {
+        if self.pending.is_empty() {
+            self.add(NO_TICKET);
+        }
     }
 
     pub(super) fn add(&mut self, ticket: u64) {
@@ -77,7 +87,8 @@ impl ReadQueue {
 
         self.rounds += 1;
         let round = if mutant!(ReadNameReused) { 0 } else { self.rounds };
-        let context = [self.me.0, self.incarnation, round].map(u64::to_be_bytes).concat();
+        let context: Vec<u8> =
+            self.process.into_iter().chain([round]).flat_map(u64::to_be_bytes).collect();
         self.pending.push_back(ReadRound {
             context: context.clone(),
             ticket,
@@ -89,15 +100,24 @@ impl ReadQueue {
 
     /// Serves the waiting reads without confirmation: a mutant.
     pub(super) fn serve_unconfirmed(&mut self, index: u64, out: &mut Vec<Output>) {
-        if let Some(ticket) = self.waiting.take() {
+        if let Some(ticket) = self.waiting.take_if(|ticket| *ticket != NO_TICKET) {
             out.push(Output::ReadAt { ticket, index });
         }
     }
 
-    pub(super) fn complete_round(&mut self, context: &[u8], index: u64, out: &mut Vec<Output>) {
+    /// Returns whether the round was pending.
+    pub(super) fn complete_round(
+        &mut self,
+        context: &[u8],
+        index: u64,
+        out: &mut Vec<Output>,
+    ) -> bool {
         let round = self.pending.iter().find(|round| round.context == context);
-        let Some(ticket) = round.map(|round| round.ticket) else { return };
+        let Some(ticket) = round.map(|round| round.ticket) else { return false };
         self.pending.retain(|round| round.ticket > ticket);
-        out.push(Output::ReadAt { ticket, index: index - u64::from(mutant!(ReadBehind)) });
+        if ticket != NO_TICKET {
+            out.push(Output::ReadAt { ticket, index: index - u64::from(mutant!(ReadBehind)) });
+        }
+        true
     }
 }

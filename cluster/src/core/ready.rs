@@ -1,6 +1,6 @@
 //! Handles the `Ready` state of raft-rs: persists, sends and applies what it contains.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use muster_hooks::mutant;
 use protobuf::Message as _;
@@ -102,19 +102,23 @@ impl Core {
         if let Some(meta) = installed {
             self.snapshots.install(meta.index);
             self.install_membership(&meta, out);
+            self.renew_incarnation(out);
             out.push(Output::Install { meta });
         }
         if !committed.is_empty() {
-            self.apply_membership_entries(&committed, out)?;
+            let own = self.take_own_entries(&committed, out);
+            self.apply_membership_entries(&committed, &own, out)?;
             if self.membership.is_removed {
                 return Ok(());
             }
             let mut committed = committed;
             committed.retain(|entry| self.is_before_own_removal(entry.index));
-            self.send_to_applier(committed, out);
+            self.send_to_applier(committed, own, out);
         }
         for read_state in read_states {
-            self.reads.complete_round(&read_state.request_ctx, read_state.index, out);
+            if self.reads.complete_round(&read_state.request_ctx, read_state.index, out) {
+                self.incarnation.note_read(read_state.index);
+            }
         }
         Ok(())
     }
@@ -146,14 +150,19 @@ impl Core {
         }
     }
 
-    fn send_to_applier(&mut self, committed: Vec<Entry>, out: &mut Vec<Output>) {
+    fn send_to_applier(
+        &mut self,
+        committed: Vec<Entry>,
+        own: BTreeSet<u64>,
+        out: &mut Vec<Output>,
+    ) {
         if committed.is_empty() {
             return;
         }
         self.snapshots.applying(&committed);
         let entries: Vec<LogEntry> =
             committed.into_iter().map(raft_storage::to_log_entry).collect();
-        out.push(Output::Apply { entries });
+        out.push(Output::Apply { entries, own });
     }
 
     /// Updates the in-memory log, and requests a write if one is needed. Returns the snapshot that

@@ -1,9 +1,13 @@
 //! Transfers snapshots between replicas. The receiver requests chunks as it stores them; raft gets
 //! the snapshot only when all of it is persisted at the receiver. An interrupted transfer continues
 //! at the first missing chunk when the same snapshot is offered again.
+//!
+//! Each side repeats its own messages. An offer is easily lost, because raft asks for it as soon as a
+//! broken connection has ended the previous transfer.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use raft::eraftpb::Message;
 
 use super::io::Output;
@@ -59,6 +63,8 @@ struct Sending {
     transfer: u64,
     index: u64,
     last_active_tick: u64,
+    /// The encoded offer, until the receiver has answered it.
+    unanswered_offer: Option<Bytes>,
 }
 
 struct Receiving {
@@ -102,18 +108,22 @@ impl SnapshotTransfers {
         &mut self,
         to: ReplicaId,
         meta: &SnapshotMeta,
-        raft: bytes::Bytes,
+        raft: Bytes,
         cause: OfferCause,
         tick: u64,
         out: &mut Vec<Output>,
     ) {
         self.started += 1;
-        let sending = Sending { transfer: self.started, index: meta.index, last_active_tick: tick };
-        self.sending.insert(to, sending);
-
         let is_requested = cause == OfferCause::PeerRequest;
         let offer = SnapshotOffer { is_requested, ..SnapshotOffer::new(self.started, meta, raft) };
         let payload = PeerMessage::payload(Kind::SnapshotOffer(offer));
+        let sending = Sending {
+            transfer: self.started,
+            index: meta.index,
+            last_active_tick: tick,
+            unanswered_offer: Some(payload.clone()),
+        };
+        self.sending.insert(to, sending);
         out.push(Output::Send { to, lane: Lane::Bulk, payload });
     }
 
@@ -129,6 +139,7 @@ impl SnapshotTransfers {
             return;
         }
         sending.last_active_tick = tick;
+        sending.unanswered_offer = None;
         if request.count == 0 {
             // Only reports that the receiver is still writing.
             return;
@@ -166,8 +177,8 @@ impl SnapshotTransfers {
         self.sending.clear();
     }
 
-    /// Aborts the transfers without progress and returns their receivers. A receiver requests lost
-    /// chunks again, or reports that it is still syncing the snapshot.
+    /// Aborts the transfers without progress and returns their receivers. A sender repeats its offer. A
+    /// receiver requests lost chunks again, or reports that it is still syncing the snapshot.
     pub(super) fn tick(
         &mut self,
         tick: u64,
@@ -184,6 +195,13 @@ impl SnapshotTransfers {
             } else if !receiving.is_syncing && idle >= retry && retry < timeout {
                 receiving.retries += 1;
                 out.push(receiving.request_missing());
+            }
+        }
+
+        for (&to, sending) in &self.sending {
+            let is_due = (tick - sending.last_active_tick).is_multiple_of(election_ticks);
+            if is_due && let Some(payload) = sending.unanswered_offer.clone() {
+                out.push(Output::Send { to, lane: Lane::Bulk, payload });
             }
         }
 

@@ -7,6 +7,7 @@
 use raft::StateRole;
 
 use super::Core;
+use crate::impairment::Impairment;
 use crate::members::Timeouts;
 use crate::types::ReplicaId;
 
@@ -69,7 +70,7 @@ impl Core {
 
         let units = self.units_per_tick();
         if self.node.raft.state != StateRole::Leader {
-            if self.cannot_campaign() {
+            if self.cannot_campaign() || self.lets_others_campaign() {
                 // A replica that installs a snapshot cannot lead, but the lease of a silent leader
                 // must still expire: other candidates may need this vote.
                 let elapsed = &mut self.node.raft.election_elapsed;
@@ -98,6 +99,14 @@ impl Core {
         if was_leader && ticks.is_multiple_of(self.timeouts().heartbeat as usize) {
             self.node.ping();
         }
+    }
+
+    /// A replica at which requests would fail waits until every other voter has had its turn.
+    fn lets_others_campaign(&self) -> bool {
+        let last_contact = self.last_contacts.get(&ReplicaId(self.node.raft.leader_id));
+        self.impairment >= Impairment::FAILS_SOME_REQUESTS
+            && !self.is_only_voter()
+            && last_contact.is_some_and(|tick| self.ticks - tick < 2 * self.election_ticks())
     }
 
     /// Passes the election timeout to raft-rs, and counts a campaign if this tick reaches it.

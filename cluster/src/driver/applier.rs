@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -21,7 +22,7 @@ const JOBS_PER_BATCH_MAX: usize = 64;
 const QUICK_BYTES_MAX: usize = 32 << 10;
 
 pub(crate) enum ApplyJob {
-    Apply(Vec<LogEntry>),
+    Apply { entries: Vec<LogEntry>, own: BTreeSet<u64> },
     Install(SnapshotMeta),
     Retire { at: u64, replicas: Vec<ReplicaId> },
     Snapshot { conf: Bytes, ticket: u64 },
@@ -31,7 +32,7 @@ impl ApplyJob {
     /// Size of its entries; `None` if the job may take long.
     fn bytes(&self) -> Option<usize> {
         match self {
-            Self::Apply(entries) => Some(entries.iter().map(|entry| entry.data.len()).sum()),
+            Self::Apply { entries, .. } => Some(entries.iter().map(|entry| entry.data.len()).sum()),
             Self::Retire { .. } => Some(0),
             Self::Install(_) | Self::Snapshot { .. } => None,
         }
@@ -159,9 +160,9 @@ impl<M: StateMachine> Applier<M> {
         let mut results = ProposalResults::new();
         for job in jobs {
             match job {
-                ApplyJob::Apply(entries) => self.apply(&entries, &mut results)?,
+                ApplyJob::Apply { entries, own } => self.apply(&entries, &own, &mut results)?,
                 ApplyJob::Install(meta) => {
-                    self.install(meta.index, &mut results)?;
+                    self.install(meta.index)?;
                     tracing::info!(index = meta.index, "installed snapshot from the leader");
                 }
                 ApplyJob::Retire { at, replicas } => self.state.close_sessions(at, replicas),
@@ -181,26 +182,23 @@ impl<M: StateMachine> Applier<M> {
         Ok(())
     }
 
-    fn install(&mut self, index: u64, results: &mut ProposalResults) -> Result<(), StartError> {
+    fn install(&mut self, index: u64) -> Result<(), StartError> {
         self.state = load_state(self.store.as_ref(), index)?;
-        let me = self.shared.me;
-        let incarnation = self.shared.incarnation;
-        for (sequence, response) in self.state.stored_responses(me, incarnation) {
-            results.push((sequence, proposal_result(response.cloned())));
-        }
+        let incarnation = self.state.incarnation_of(self.shared.me);
+        self.shared.inbox.put([Input::SessionLoaded { incarnation }]);
         Ok(())
     }
 
     fn apply(
         &mut self,
         entries: &[LogEntry],
+        own: &BTreeSet<u64>,
         results: &mut ProposalResults,
     ) -> Result<(), StartError> {
         for entry in entries {
             let Some(outcome) = self.state.apply(entry)? else { continue };
-            let request = outcome.request;
-            if request.replica == self.shared.me && request.incarnation == self.shared.incarnation {
-                results.push((request.sequence, proposal_result(outcome.response)));
+            if own.contains(&entry.index) {
+                results.push((outcome.request.sequence, proposal_result(outcome.response)));
             }
         }
         Ok(())
@@ -215,10 +213,9 @@ impl<M: StateMachine> Applier<M> {
             term: self.state.term(),
             time: self.state.time(),
         }));
-        let sequences = results.iter().map(|(sequence, _)| *sequence).collect();
         self.shared.proposals.complete(results);
         self.shared.reads.notify_index(index, || self.shared.published());
-        self.shared.inbox.put([Input::ProposalsApplied { sequences }, Input::Applied { index }]);
+        self.shared.inbox.put([Input::Applied { index }]);
     }
 }
 

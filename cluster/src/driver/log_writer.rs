@@ -25,6 +25,7 @@ pub(crate) enum WriteJob {
     },
     /// The group uses newer formats than the first ones.
     RaiseFormat(u32),
+    StoreIncarnation(u64),
 }
 
 pub(crate) struct LogWriter<M: StateMachine> {
@@ -86,6 +87,10 @@ impl<M: StateMachine> LogWriter<M> {
                     newest = Some(number);
                 }
                 WriteJob::Compact { through } => compact = Some(through),
+                WriteJob::StoreIncarnation(number) => {
+                    self.folder.store_incarnation(number)?;
+                    self.shared.inbox.push(Input::IncarnationStored(number));
+                }
                 WriteJob::RaiseFormat(format) => {
                     // An older release then stops at the first entry that it does not know.
                     if let Err(error) = self.folder.raise_format(format) {

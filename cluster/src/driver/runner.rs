@@ -110,7 +110,12 @@ impl<M: StateMachine> Runner<M> {
             }
             Output::Compact { through } => self.writer.send(WriteJob::Compact { through }).ok()?,
             Output::Send { to, lane, payload } => self.send(to, lane, payload),
-            Output::Apply { entries } => self.shared.apply_jobs.put(ApplyJob::Apply(entries)),
+            Output::StoreIncarnation(number) => {
+                self.writer.send(WriteJob::StoreIncarnation(number)).ok()?;
+            }
+            Output::Apply { entries, own } => {
+                self.shared.apply_jobs.put(ApplyJob::Apply { entries, own });
+            }
             Output::Install { meta } => self.shared.apply_jobs.put(ApplyJob::Install(meta)),
             Output::BuildSnapshot { conf, ticket } => {
                 self.shared.apply_jobs.put(ApplyJob::Snapshot { conf, ticket });

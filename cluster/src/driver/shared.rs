@@ -45,7 +45,6 @@ impl TimedCoreStatus {
 
 pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) me: ReplicaId,
-    pub(crate) incarnation: u64,
     pub(crate) group: GroupId,
     pub(crate) record: watch::Sender<Arc<GroupRecord>>,
     pub(crate) configured_members: Vec<GroupMember>,

@@ -70,7 +70,6 @@ pub(crate) async fn start<M: StateMachine>(
     } = options;
     let identity = data.identity().cloned().ok_or(StartError::NoIdentity)?;
     let (group, me) = (identity.group, identity.replica);
-    data.raise_incarnation_to(clock())?;
     let upgraded_at = data.record_release(clock())?;
     let incarnation = data.incarnation();
     members.iter().find(|member| member.id == me).ok_or(StartError::NotAMember(me))?;
@@ -102,7 +101,6 @@ pub(crate) async fn start<M: StateMachine>(
     let (exit, exit_receiver) = ExitNotifier::new();
     let shared = Arc::new(ReplicaShared {
         me,
-        incarnation,
         inbox: Inbox::default(),
         core: CoreLock::default(),
         apply_jobs: ApplyJobs::default(),
@@ -130,6 +128,8 @@ pub(crate) async fn start<M: StateMachine>(
         configured_members: members,
         upgrade_deferred_since: defers_upgrade.then_some(upgraded_at),
     });
+
+    shared.inbox.put([Input::SessionLoaded { incarnation: opened.state.incarnation_of(me) }]);
 
     let member_list = shared.member_list(opened.core.record(), opened.core.persisted_removals());
     let peers = Peers::start(

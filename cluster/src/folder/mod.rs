@@ -3,7 +3,6 @@
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -41,7 +40,7 @@ const RECORD_FORMAT: u32 = 1;
 /// The newest format of a folder. It follows the formats of the group, so that an older release
 /// refuses a log with entries that it does not know. Only the incarnation record has it, which every
 /// release reads before it changes anything.
-pub const FORMAT: u32 = 13;
+pub const FORMAT: u32 = 14;
 
 /// The identity of a data folder. Written once, before all other data, and never changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -451,14 +450,9 @@ impl DataFolder {
         Ok(())
     }
 
-    /// A disk that went back in time would count the starts after its backup again. The group would
-    /// then drop the requests of this process, or answer them with the responses to other ones.
-    pub(crate) fn raise_incarnation_to(&mut self, now: Timestamp) -> Result<(), FolderError> {
-        let seconds = Duration::from_micros(now.0).as_secs();
-        if self.incarnation >= seconds {
-            return Ok(());
-        }
-        self.incarnation = seconds;
+    /// For the number that the process has claimed from the group, so that the next start continues after it.
+    pub(crate) fn store_incarnation(&mut self, number: u64) -> Result<(), FolderError> {
+        self.incarnation = number;
         write(&self.path.join(INCARNATION), &self.incarnation_record())
     }
 

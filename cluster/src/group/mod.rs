@@ -16,8 +16,8 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::client_sessions::{AppliedResponse, Envelope};
-use crate::core::{Contact, Input, Proposal};
+use crate::client_sessions::AppliedResponse;
+use crate::core::{Contact, Input, Payload, Proposal};
 use crate::disk::DiskHealth;
 use crate::driver::ReplicaShared;
 use crate::folder::DataFolder;
@@ -26,7 +26,7 @@ use crate::net::{ExcludedProcess, Exclusion, PeerTls, Peers};
 use crate::pending::AddRequestError;
 use crate::snapshot::SnapshotMeta;
 use crate::state_machine::StateMachine;
-use crate::types::{GroupMember, ReplicaId, RequestId, Timestamp};
+use crate::types::{GroupMember, ReplicaId, Timestamp};
 mod errors;
 pub(crate) mod health;
 pub(crate) mod leaving;
@@ -266,7 +266,8 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<Applied, ProposeError> {
         let start = Instant::now();
         let input = |proposal| Input::ProposeConditional { after, proposal };
-        let result = self.submit(command, Envelope::new, input, Growth::AddsData, deadline).await;
+        let result =
+            self.submit(Payload::Command(command), input, Growth::AddsData, deadline).await;
         count_proposal("command", start, &result);
         result
     }
@@ -301,7 +302,7 @@ impl<M: StateMachine> Group<M> {
         if leads && shared.disk_full.load(Ordering::Relaxed) {
             return Err(ProposeError::NotDone(NotDone::DiskFull));
         }
-        self.submit(command, Envelope::new, propose, growth, deadline).await
+        self.submit(Payload::Command(command), propose, growth, deadline).await
     }
 
     /// Membership requests are accepted even if the disk is full, as they may solve the problem.
@@ -314,8 +315,7 @@ impl<M: StateMachine> Group<M> {
         let result = if self.inner.shared.leaderless.load(Ordering::Relaxed) {
             Err(ProposeError::NotDone(NotDone::NoLeader))
         } else {
-            self.submit(request, Envelope::with_membership_request, propose, Growth::None, deadline)
-                .await
+            self.submit(Payload::MembershipRequest(request), propose, Growth::None, deadline).await
         };
         count_proposal("wish", start, &result);
         result
@@ -323,20 +323,19 @@ impl<M: StateMachine> Group<M> {
 
     async fn submit(
         &self,
-        payload: Bytes,
-        envelope: impl FnOnce(RequestId, u64, Bytes) -> Envelope,
+        payload: Payload,
         input: impl FnOnce(Proposal) -> Input,
         growth: Growth,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let shared = &self.inner.shared;
-        let admitted = shared.proposals.admit(payload.len()).map_err(ProposeError::NotDone)?;
+        let admitted =
+            shared.proposals.admit(payload.bytes().len()).map_err(ProposeError::NotDone)?;
         let sequence = admitted.sequence;
-        let request = RequestId { replica: shared.me, incarnation: shared.incarnation, sequence };
-        let data = envelope(request, admitted.lowest_pending, payload).write();
+        let lowest_pending = admitted.lowest_pending;
         let grows_state = growth == Growth::AddsData;
         let mut guard = ProposalGuard { shared, sequence, is_pending: true };
-        shared.submit([input(Proposal { sequence, data, grows_state })]);
+        shared.submit([input(Proposal { sequence, lowest_pending, payload, grows_state })]);
 
         let mut receiver = admitted.result;
         if let Ok(result) = timeout_at(deadline, &mut receiver).await {

@@ -45,7 +45,6 @@ pub(crate) struct Hello {
     /// The address of the dialler's socket. Unlike `address`, it tells a copy from its original.
     #[prost(string, tag = "13")]
     pub(crate) listener: String,
-    // Release 0.12.0 still sends the fields 14 and 15, so their numbers are taken.
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -56,7 +55,6 @@ pub(crate) struct Welcome {
     pub(crate) replica: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) incarnation: u64,
-    // Release 0.12.0 still sends the fields 4 to 6, so their numbers are taken.
 }
 
 /// Rejects a [`Hello`]; the connection is closed after it.

@@ -8,7 +8,6 @@ use muster_log::{CarriedOver, Internal};
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::carry_over::EndedAccess;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{Backups, VerifiedBackup};
@@ -66,10 +65,8 @@ impl Backups {
         // This comes first, because a recorded rollback is not noticed again.
         let ended_access = state.access_ended_in(backed_up);
         self.end_access(&ended_access).await?;
-        if state.has(Feature::OwnRows) {
-            let found = CarriedOver { backup, ..CarriedOver::default() };
-            rollback.carried_over = Some(ended_access.listed_in(found));
-        }
+        let found = CarriedOver { backup, ..CarriedOver::default() };
+        rollback.carried_over = Some(ended_access.listed_in(found));
         self.server.management.send(own_call(Internal::LicenseServer), rollback).await?;
         Ok(())
     }

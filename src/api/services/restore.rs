@@ -9,7 +9,6 @@ use muster_proto::v1::{
     RestoreStatusRequest, StrayCluster, StraySender, restore_server,
 };
 use muster_state::auth::principal::ROBOT_PREFIX;
-use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
 use muster_state::management::restores::AgentPolicies;
 use muster_state::unknown_clusters::UnknownCluster;
@@ -77,8 +76,6 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         since: quarantine.since().and_then(|since| since.min(now).to_proto()),
         strays: state.refused_clusters(now).map(|(id, sender)| stray(state, id, sender)).collect(),
         untold_beats: if is_cut { unknown.unlisted_heartbeats() } else { 0 },
-        // Delete this in 0.14.0.
-        lacks_strays: !quarantine.is_active() && !state.has(Feature::ListedUnknownClusters),
         newer_backup: quarantine.carried_over().cloned().map(newer_backup),
         newer_locks: newer_locks.into_iter().map(str::to_owned).collect(),
         witness: quarantine.witness().to_owned(),

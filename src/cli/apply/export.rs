@@ -11,9 +11,8 @@ use muster_views::configuration::{
 use tonic::Code;
 
 use super::document::Document;
-use super::failure;
 use crate::client::connect::Invocation;
-use crate::client::remote::Connection;
+use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Exit, Failure};
 
 /// Print the configuration for `muster apply`, without secrets.
@@ -47,7 +46,7 @@ pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Resu
     let response = server.call(server.management().export_configuration(request)).await;
     let all = response
         .map_err(|status| {
-            let failure = failure(&server, "cannot get the configuration of", &status);
+            let failure = request_failure(&server, "cannot get the configuration of", &status);
             if status.code() == Code::PermissionDenied {
                 return failure
                     .hint("name only the sections that you can read: muster export SECTION...");

@@ -19,7 +19,7 @@ use muster_proto::v1::{
     PlanConfigurationRequest,
 };
 use muster_views::configuration::{Kind as _, Policy};
-use tonic::{Code, Status};
+use tonic::Code;
 
 use self::document::{Document, Section};
 pub(crate) use self::export::{ExportArgs, export};
@@ -102,7 +102,8 @@ impl Input {
         let request =
             PlanConfigurationRequest { configuration: Some(configuration.clone()), preview };
         let plan = Box::pin(server.call(server.management().plan_configuration(request))).await;
-        let mut plan = plan.map_err(|it| failure(&server, "cannot check the changes at", &it))?;
+        let mut plan =
+            plan.map_err(|it| request_failure(&server, "cannot check the changes at", &it))?;
         document.locate(&plan.problems).into_result()?;
         add_local_ends(&document, &mut plan);
 
@@ -117,14 +118,6 @@ impl Input {
         }
         Ok(Planned { server, document, configuration, plan })
     }
-}
-
-fn failure(server: &Server, what: &str, status: &Status) -> Failure {
-    if status.code() == Code::Unimplemented {
-        return Failure::new("apply, diff and export need a server of version 0.13.0 or later")
-            .hint("upgrade all replicas first, or use the command line of the server's version");
-    }
-    request_failure(server, what, status)
 }
 
 /// Says when a policy ends in the time zone of this machine.
@@ -167,7 +160,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
             )
             .hint("repeat the command to see the new plan");
         }
-        failure(&server, "cannot apply the changes at", &status)
+        request_failure(&server, "cannot apply the changes at", &status)
     })?;
     require_full_effect(&plan)?;
     match command.input.remote.output {

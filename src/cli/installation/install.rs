@@ -6,7 +6,6 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster_base::secrets::data_key::DataKey;
 use muster_cluster::folder::stored_format;
 use muster_config::{Flags, Settings};
 use muster_state::audit::Retention;
@@ -129,18 +128,10 @@ impl Install {
         wanted: &Table,
     ) -> Result<(), Failure> {
         let audit = retention(wanted);
-        let is_upgrade =
-            stored_format(&target.data).is_some_and(|it| it < muster_state::level::NEWEST);
-        if audit == retention(previous) && !is_upgrade {
+        if audit == retention(previous) {
             return Ok(());
         }
-        let key = muster_text::read(&target.config.join("data-key")).ok().filter(|_| is_upgrade);
-        let key = key.and_then(|text| DataKey::from_text(&text));
-        self.lockouts.check_folder(
-            &target.data,
-            key.as_ref(),
-            &NewSettings { audit, ..NewSettings::default() },
-        )
+        self.lockouts.check_folder(&target.data, &NewSettings { audit, ..NewSettings::default() })
     }
 
     async fn install_service(

@@ -36,19 +36,18 @@ enum Repair {
 }
 
 impl Repair {
-    /// If a server of 0.12.0 does not tell who has sent the heartbeats, the operator must choose.
-    /// Delete that case in 0.14.0.
-    fn candidates(stray: &StrayCluster) -> &'static [Repair] {
+    fn of(stray: &StrayCluster) -> Option<Repair> {
         if stray.registered_since {
-            return &[];
+            return None;
         }
-        match stray.sender() {
-            StraySender::AgentWithToken | StraySender::Agent => &[Repair::NewToken],
-            StraySender::AgentWithCredentials => &[Repair::Create],
-            StraySender::Pachd | StraySender::Unspecified if stray.managed => &[Repair::Rotate],
-            StraySender::Pachd | StraySender::MonitoringAgent => &[Repair::Register],
-            StraySender::Unspecified => &[Repair::NewToken, Repair::Register],
-        }
+        Some(match stray.sender() {
+            StraySender::AgentWithToken | StraySender::Agent => Repair::NewToken,
+            StraySender::AgentWithCredentials => Repair::Create,
+            StraySender::Pachd | StraySender::Unspecified if stray.managed => Repair::Rotate,
+            StraySender::Pachd | StraySender::Unspecified | StraySender::MonitoringAgent => {
+                Repair::Register
+            }
+        })
     }
 
     fn command(self, stray: &StrayCluster) -> String {
@@ -75,7 +74,7 @@ impl Repair {
     }
 
     fn commands(self, status: &RestoreStatus) -> Vec<String> {
-        let strays = status.strays.iter().filter(|it| Repair::candidates(it).contains(&self));
+        let strays = status.strays.iter().filter(|it| Repair::of(it) == Some(self));
         strays.map(|stray| self.command(stray)).collect()
     }
 }

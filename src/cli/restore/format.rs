@@ -45,9 +45,6 @@ pub(super) fn format_status(status: &RestoreStatus) -> String {
         let count = status.untold_beats;
         let _ = writeln!(text, "The list is cut: {count} heartbeats came from further clusters.");
     }
-    if status.lacks_strays {
-        text.push_str("Unknown clusters are listed only after muster upgrade finalize.\n");
-    }
 
     let steps = checklist::steps(status);
     if !steps.is_empty() {
@@ -342,13 +339,6 @@ mod tests {
         };
         let text = format_status(&RestoreStatus { strays: vec![repaired], ..quarantine_after(60) });
         assert!(!text.contains("--id=lab"), "{text}");
-    }
-
-    #[test]
-    fn without_the_sender_both_repairs_are_offered() {
-        let strays = vec![stray("lab", StraySender::Unspecified)];
-        let text = format_status(&RestoreStatus { strays, ..quarantine_after(2) });
-        assert!(text.contains("--cluster=lab") && text.contains("register --id=lab"), "{text}");
     }
 
     #[test]

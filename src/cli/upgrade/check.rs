@@ -6,12 +6,9 @@ use std::path::Path;
 use clap::Args;
 use muster_backup::disaster_recovery;
 use muster_base::release::Release;
-use muster_base::secrets::data_key::DataKey;
 use muster_cluster::offline;
 use muster_cluster::state_machine::StateMachine as _;
 use muster_config::{Flags, PachydermEnvironment, Settings};
-use muster_identity::secrets::decrypt_connector_config;
-use muster_pachyderm::identity_v2::{IdpConnector, ListIdpConnectorsRequest};
 use muster_proto::v1::GroupStatus;
 use muster_replica::Machine;
 use muster_state::State;
@@ -19,7 +16,7 @@ use muster_state::audit::Retention;
 use muster_text::escape::escape;
 
 use super::losses::{self, Loss, NewSettings};
-use super::{addresses, skipping};
+use super::skipping;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Connection, request_failure};
@@ -72,24 +69,13 @@ impl Acceptance {
         Box::pin(check_group(server, group, settings)).await.map_err(|failure| failure.hint(ACCEPT))
     }
 
-    /// Checks the data directory of a replica that may be running. `key` is given for an upgrade.
-    pub(crate) fn check_folder(
-        self,
-        data: &Path,
-        key: Option<&DataKey>,
-        settings: &NewSettings,
-    ) -> Result<(), Failure> {
+    /// Checks the data directory of a replica that may be running.
+    pub(crate) fn check_folder(self, data: &Path, settings: &NewSettings) -> Result<(), Failure> {
         if self.accept_lockouts {
             return Ok(());
         }
         let state = read_folder(data).map_err(|failure| failure.hint(ACCEPT))?;
-        let connectors = state.identity().connectors().iter().filter_map(|record| {
-            let json_config = decrypt_connector_config(record, key?).ok()?;
-            Some(IdpConnector { id: record.id.clone(), json_config, ..IdpConnector::default() })
-        });
-        let mut found = losses::find(&state, settings, &[]);
-        found.extend(addresses::undecided(&state, connectors.collect(), settings));
-        require_none(&found).map_err(|failure| failure.hint(ACCEPT))
+        require_none(&losses::find(&state, settings, &[])).map_err(|failure| failure.hint(ACCEPT))
     }
 }
 
@@ -143,10 +129,7 @@ async fn check_group(
     group: &GroupStatus,
     settings: &NewSettings,
 ) -> Result<(), Failure> {
-    let mut versions = group.replicas.iter().filter_map(|it| Some(&it.status.as_ref()?.version));
-    let is_upgrade = versions.all(|version| Release::parse(version) < Some(Release::current()));
-    if !is_upgrade
-        && settings.environment.declared().is_empty()
+    if settings.environment.declared().is_empty()
         && !settings.has_unknown_connectors
         && settings.audit.is_none()
     {
@@ -162,17 +145,7 @@ async fn check_group(
     let snapshot = disaster_recovery::verify_bytes("the snapshot", &content)
         .map_err(|error| Failure::new("cannot read the group's data").cause(error.to_string()))?;
 
-    let state = &snapshot.state;
-    let mut found = losses::find(state, settings, &group.owning_variables);
-    // A server without a data key has no connectors, and refuses to list them.
-    if is_upgrade && state.identity().connectors().iter().next().is_some() {
-        let listed =
-            server.call(server.identity().list_idp_connectors(ListIdpConnectorsRequest {})).await;
-        let listed =
-            listed.map_err(|it| request_failure(server, "cannot read the connectors of", &it))?;
-        found.extend(addresses::undecided(state, listed.connectors, settings));
-    }
-    require_none(&found)
+    require_none(&losses::find(&snapshot.state, settings, &group.owning_variables))
 }
 
 fn require_none(losses: &[Loss]) -> Result<(), Failure> {
@@ -185,7 +158,7 @@ fn require_none(losses: &[Loss]) -> Result<(), Failure> {
             output::write_stderr_line(&escape(&line));
         }
     }
-    Err(Failure::new("the rollout would delete a part of the group's data, or deny users")
+    Err(Failure::new("the rollout would delete a part of the group's data")
         .hint("correct that before the rollout")
         .exit(Exit::InvalidConfig))
 }

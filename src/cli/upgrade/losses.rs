@@ -36,11 +36,6 @@ pub(super) enum Loss {
         parts: Vec<String>,
     },
     AuditRecords(usize),
-    UnverifiedAddresses {
-        connector: String,
-        count: usize,
-        addresses: Vec<String>,
-    },
 }
 
 /// `owners` are the variables that own their things already. An entry that somebody removes from one of
@@ -143,10 +138,6 @@ impl Loss {
             Loss::PartsOfClient { .. } => {
                 "Add them to the declared client (in Helm, identity.clients or auth.trustedPeers)."
             }
-            Loss::UnverifiedAddresses { .. } => {
-                "If users cannot choose their addresses at that provider, add trustAddresses: true to the \
-                 connector. Otherwise add trustAddresses: false, and have them verify their addresses."
-            }
             Loss::AuditRecords(_) => {
                 "Keep audit-age and audit-records, or first save the records with muster audit export."
             }
@@ -171,12 +162,6 @@ impl fmt::Display for Loss {
             Loss::PartsOfClient { id, parts } => {
                 write!(f, "Client {id} would lose {}.", parts.join(", "))
             }
-            Loss::UnverifiedAddresses { connector, count, addresses } => write!(
-                f,
-                "insecureSkipEmailVerified no longer admits addresses that the provider of {connector} calls \
-                 unverified. That may deny its {count} account(s), such as {}.",
-                addresses.join(", ")
-            ),
             Loss::AuditRecords(count) => write!(f, "{count} audit record(s) would be deleted."),
         }
     }

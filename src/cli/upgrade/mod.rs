@@ -1,7 +1,6 @@
 //! `muster upgrade …`: replaces the replicas one by one, the leader last, each only while the group
 //! can do without it.
 
-mod addresses;
 pub(crate) mod check;
 mod finalize;
 pub(crate) mod losses;

@@ -8,7 +8,6 @@ use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{BrowserContext, Provider, ProviderView};
@@ -49,15 +48,9 @@ impl Provider {
         }
         let resource = format!("login at {connector}: user:{}", person.email);
         self.0.server.auditor.report_login(LoginProblem::InheritedRoles, origin, resource);
-        // Delete the condition in 0.14.0.
-        if view.state.has(Feature::InheritedRoles) {
-            let email = person.email.clone();
-            self.send_refusal(
-                RecordRefusal { email, is_heir: true, ..RecordRefusal::default() },
-                origin,
-            )
-            .await;
-        }
+        let email = person.email.clone();
+        let refusal = RecordRefusal { email, is_heir: true, ..RecordRefusal::default() };
+        self.send_refusal(refusal, origin).await;
         Err(ConnectorError::Denied(INHERITED_ROLES))
     }
 

@@ -180,9 +180,9 @@ kinds! {
         concern: Replica, command: "muster replica describe", runbook: "MusterSlowDisk",
     }
     /// The replica has started with a mistake in its variables for roles, connectors or clients. The stored
-    /// configuration stays in force.
+    /// configuration stays in force. Its other settings are suspect too, so it leads only as a last resort.
     ConfigurationRefused = "configuration_refused" {
-        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: NONE,
+        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: FAILS_SOME_REQUESTS,
         title: "The configuration is invalid on REPLICA",
         remedy: CORRECT_VARIABLE,
         concern: Replica, command: "muster replica describe", runbook: "configuration_refused",

@@ -66,7 +66,7 @@ pub use self::public_address::{FailingRoute, PublicAddress};
 pub use self::reachability::{EndpointStatus, Reachability};
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
-pub use self::votes::{COMPLETE_REPORT, Votes};
+pub use self::votes::Votes;
 pub use self::watch::HealthWatch;
 use crate::{Machine, Replica};
 

@@ -5,10 +5,6 @@ use super::Declared;
 use super::member::SharedSettings;
 use crate::Replica;
 
-/// Among the shared settings of a replica that reports all its variables. Release 0.12.0 reports only
-/// some. Delete it in 0.14.0, when every report is complete.
-pub const COMPLETE_REPORT: &str = "variables";
-
 /// The shared settings of this replica and of all voters, at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Votes {
@@ -62,9 +58,12 @@ impl Votes {
     }
 }
 
-/// Zero if the replica has not set it, and `None` if that is not known.
+/// Zero if the replica has not set it, and `None` if the replica does not report.
 pub(super) fn value(settings: &SharedSettings, name: &str) -> Option<u32> {
-    settings.get(name).copied().or_else(|| settings.contains_key(COMPLETE_REPORT).then_some(0))
+    if settings.is_empty() {
+        return None;
+    }
+    Some(settings.get(name).copied().unwrap_or(0))
 }
 
 /// Pachyderm's variables are in upper case, and Muster's settings in lower case.
@@ -79,9 +78,9 @@ mod tests {
     /// A character for each voter, this replica first: its value, `-` for none, or `?` if it is down.
     fn votes(values: &str) -> Votes {
         let settings = |value: char| {
-            let complete = (value != '?').then(|| (COMPLETE_REPORT.to_owned(), 1));
+            let other = (value != '?').then(|| ("audit-age".to_owned(), 1));
             let roles = value.to_digit(10).map(|digest| (Declared::Roles.key(), digest));
-            complete.into_iter().chain(roles).collect::<SharedSettings>()
+            other.into_iter().chain(roles).collect::<SharedSettings>()
         };
         let voters: Vec<_> = values.chars().map(settings).collect();
         Votes { own: voters[0].clone(), voters }

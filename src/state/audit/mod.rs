@@ -45,6 +45,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::earlier_levels::audit::policy_of_call_at_level_6;
 use crate::level::{AppliedEntry, Feature};
+use crate::rpcs::Rpc;
 use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection, role_changes, texts};
@@ -446,6 +447,8 @@ impl ReplicatedCommand for RecordCalls {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -506,6 +509,8 @@ impl ReplicatedCommand for ConfigureAudit {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -15,6 +15,7 @@ use super::{AuthState, principal, roles};
 use crate::access::AccessRule;
 use crate::command::{ReplicatedCommand, without_credentials};
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, rejection, secret};
 
 /// An activation can be repeated until its generated root token is used. The command checks whether
@@ -26,6 +27,9 @@ impl ReplicatedCommand for ActivateAuth {
 
     /// There are no tokens before auth is on.
     const ACCESS: AccessRule = AccessRule::Open;
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_ACTIVATE);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -78,6 +82,8 @@ impl ReplicatedCommand for DeactivateAuth {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeactivate);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_DEACTIVATE);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -95,6 +101,9 @@ impl ReplicatedCommand for ConfigureAuth {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthSetConfig);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_SET_CONFIGURATION);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("auth configuration".to_owned())

@@ -11,6 +11,7 @@ use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
 use crate::role_changes::{Grant, difference};
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for ModifyRoleBinding {
@@ -19,6 +20,13 @@ impl ReplicatedCommand for ModifyRoleBinding {
 
     /// The permission depends on the resource.
     const ACCESS: AccessRule = AccessRule::Token;
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_MODIFY_ROLE_BINDING);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
+
+    fn grows_state(&self) -> bool {
+        !self.roles.is_empty()
+    }
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let resource = bindings::describe(self.resource.as_ref());
@@ -115,6 +123,9 @@ impl ReplicatedCommand for CreateRoleBinding {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(bindings::describe(self.resource.as_ref()))

@@ -13,6 +13,7 @@ use super::principal::{self, Principal};
 use super::visible_names::check_group_visible;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, rejection};
 
 /// Memberships, indexed by principal and by group.
@@ -154,6 +155,9 @@ impl ReplicatedCommand for SetGroups {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthModifyGroupMembers);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_SET_GROUPS_FOR_USER);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("groups of {}: {}", self.principal, self.groups.join(", ")))
@@ -191,6 +195,9 @@ impl ReplicatedCommand for ModifyMembers {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthModifyGroupMembers);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_MODIFY_MEMBERS);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let add = self.add.join(", ");

@@ -18,6 +18,7 @@ use super::unfinished_logins::UnfinishedLogins;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
@@ -200,6 +201,8 @@ impl ReplicatedCommand for DeleteExpiredLogins {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 
@@ -219,6 +222,9 @@ impl ReplicatedCommand for StartLogin {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         // A successful login issues a token, which is audited.

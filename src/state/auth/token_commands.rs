@@ -17,6 +17,7 @@ use super::visible_names::check_principal_visible;
 use crate::access::AccessRule;
 use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
+use crate::rpcs::{self, Rpc};
 use crate::secret::{self, Digest};
 use crate::{LogTime, State, limits, owner, rejection};
 
@@ -26,6 +27,9 @@ impl ReplicatedCommand for IssueRobotToken {
     type Reply = TokenIssued;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthGetRobotToken);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_GET_ROBOT_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("token of {}", robot_principal(self)))
@@ -82,6 +86,8 @@ impl ReplicatedCommand for RevokeToken {
 
     /// Tokens can be revoked by any caller who has them.
     const ACCESS: AccessRule = AccessRule::Token;
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_REVOKE_AUTH_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
 
@@ -119,6 +125,8 @@ impl ReplicatedCommand for DeleteExpiredTokens {
     type Reply = TokensRemoved;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeleteExpiredTokens);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_DELETE_EXPIRED_AUTH_TOKENS);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 
@@ -138,6 +146,8 @@ impl ReplicatedCommand for ForgetRevokedTokens {
     type Reply = TokensRemoved;
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 
@@ -165,6 +175,9 @@ impl ReplicatedCommand for RotateRootToken {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRotateRootToken);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_ROTATE_ROOT_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("token of {}", principal::ROOT))

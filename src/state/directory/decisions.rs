@@ -21,6 +21,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::texts::sanitized;
 use crate::{LogTime, State, limits, owner, rejection};
 
@@ -88,6 +89,8 @@ impl ReplicatedCommand for DecideRemovals {
     type Reply = ();
 
     const ACCESS: AccessRule = muster_log::LockUser::ACCESS;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_DECIDE_REMOVALS);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -150,6 +153,8 @@ impl ReplicatedCommand for ReviewDirectory {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// The brake must work when a disk is nearly full, and each connector has one review.
     const GROWS_STATE: bool = false;
 

@@ -19,6 +19,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::last_login;
 use crate::level::{AppliedEntry, Feature};
 use crate::rejection::{self, invalid};
+use crate::rpcs::Rpc;
 use crate::texts::sanitized;
 use crate::{LogTime, State, limits, owner};
 
@@ -188,6 +189,8 @@ impl ReplicatedCommand for RecordFindings {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// Leavers must be removed when a disk is nearly full, and each account has one finding.
     const GROWS_STATE: bool = false;
 

@@ -19,6 +19,7 @@ use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::texts::sanitized;
 use crate::{LogTime, State, limits, owner, rejection};
 
@@ -27,6 +28,8 @@ impl ReplicatedCommand for RemoveAccess {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 

@@ -8,6 +8,7 @@
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod directory;
+mod history;
 pub(crate) mod incidents;
 pub(crate) mod management;
 pub(crate) mod monitoring;

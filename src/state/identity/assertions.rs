@@ -13,6 +13,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
 
@@ -40,6 +41,9 @@ impl ReplicatedCommand for AcceptAssertion {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
     /// A user needs no role to post an assertion.
     const NEEDS_ROLE: bool = false;
 

@@ -22,6 +22,7 @@ use crate::auth::principal::Principal;
 use crate::command::{ReplicatedCommand, changed_fields};
 use crate::level::Feature;
 use crate::names::check_visible;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, rejection};
 
 #[derive(Clone, Debug, Default)]
@@ -163,6 +164,9 @@ impl ReplicatedCommand for UpdateClient {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateOidcClient);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_UPDATE_OIDC_CLIENT);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(&self.id))

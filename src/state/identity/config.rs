@@ -11,6 +11,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{ReplicatedCommand, without_credentials};
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 impl ReplicatedCommand for ConfigureIdentity {
@@ -18,6 +19,9 @@ impl ReplicatedCommand for ConfigureIdentity {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentitySetConfig);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_SET_IDENTITY_SERVER_CONFIG);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("identity provider".to_owned())

@@ -15,6 +15,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
 
@@ -41,6 +42,8 @@ impl ReplicatedCommand for StartConsoleSession {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Token;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const NEEDS_ROLE: bool = false;
     /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
     /// reject this command, just when operators need the console.
@@ -84,6 +87,8 @@ impl ReplicatedCommand for EndConsoleSession {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
 

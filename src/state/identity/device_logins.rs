@@ -13,6 +13,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::time::LogTime;
 use crate::{State, limits, owner};
 
@@ -41,6 +42,9 @@ impl ReplicatedCommand for StartDeviceLogin {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     /// The login is audited later, by `IssueCode`.
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -70,6 +74,8 @@ impl ReplicatedCommand for DenyDeviceLogin {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

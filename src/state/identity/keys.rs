@@ -22,6 +22,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
 
@@ -280,6 +281,9 @@ impl ReplicatedCommand for PublishSigningKey {
 
     /// Only the server publishes single keys. `access` lets administrators replace all keys.
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(self.key.as_ref().map_or("", |key| &key.kid)))
@@ -331,6 +335,9 @@ impl ReplicatedCommand for TurnSigningKeys {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(&self.next_kid))

@@ -18,6 +18,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
 
@@ -42,6 +43,8 @@ impl ReplicatedCommand for CountWrongPassword {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
     /// reject this command, and wrong passwords would not be counted.
     const GROWS_STATE: bool = false;
@@ -72,6 +75,8 @@ impl ReplicatedCommand for UnlockPassword {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
+    const RPC: Option<Rpc> = Some(rpcs::PROVIDER_UNLOCK_PASSWORD);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -21,6 +21,7 @@ use crate::fleet::Cluster;
 use crate::fleet::arrivals::ArrivalTable;
 use crate::level::Feature;
 use crate::names::NoteRule;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 /// What an opening or an escalation needs besides its event.
@@ -307,6 +308,8 @@ impl ReplicatedCommand for AcknowledgeIncidents {
     type Reply = ();
 
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
+    const RPC: Option<Rpc> = Some(rpcs::INCIDENT_ACKNOWLEDGE);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -45,13 +45,6 @@ impl<'a> Agents<'a> {
         {
             return Some((GapKind::Pending, "its agent has not answered yet".to_owned()));
         }
-        // Such an agent answers the request, but ignores the withdrawal. Delete this in 0.14.0.
-        if !row.withdrawals.is_empty() {
-            return Some((
-                GapKind::Stale,
-                format!("roles wait for their removal, but {OLD_AGENT}"),
-            ));
-        }
         None
     }
 

@@ -25,6 +25,7 @@ use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, secret};
 
 #[derive(Clone, Debug, Default)]
@@ -213,12 +214,16 @@ impl ReplicatedCommand for SubmitAccess {
 
     /// `execute` checks the agent's secret.
     const ACCESS: AccessRule = AccessRule::Open;
+    const RPC: Option<Rpc> = Some(rpcs::AGENT_SUBMIT_ACCESS);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
+        let entry = state.entry();
         state.require(Feature::AccessReports)?;
         let mut part = self.part.clone().unwrap_or_default();
         let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
@@ -244,14 +249,14 @@ impl ReplicatedCommand for SubmitAccess {
         part.facts = part.facts.to_vec().into();
         let (cluster, management) = (part.cluster.clone(), &mut state.management);
         let is_recorded = part.is_last && management.history.started().is_some();
-        let old = management
-            .access_reports
-            .get(&cluster)
-            .filter(|_| is_recorded)
-            .map(AccessReport::facts);
+        let old = if is_recorded {
+            management.access_reports.get(&cluster).map(AccessReport::facts)
+        } else {
+            None
+        };
         management.access_reports.add(part);
         if is_recorded && let Some(new) = management.access_reports.get(&cluster) {
-            management.history.note_report(&cluster, old, &new.facts(), state.time);
+            management.history.note_report(&cluster, old, &new.facts(), entry);
         }
         Ok(())
     }
@@ -263,6 +268,8 @@ impl ReplicatedCommand for RefreshAccess {
 
     /// Whoever may read the report may ask for a current one.
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterGetBindings);
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_REFRESH_ACCESS);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

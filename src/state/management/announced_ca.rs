@@ -13,6 +13,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::rejection::invalid;
+use crate::rpcs::{self, Rpc};
 use crate::secret::token_digest;
 use crate::{State, limits, owner};
 
@@ -51,6 +52,9 @@ impl ReplicatedCommand for AnnounceCa {
 
     /// Whoever has the key of an announced CA can give the agents policies.
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_ANNOUNCE_CA);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("announced CA".to_owned())

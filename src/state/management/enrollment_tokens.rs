@@ -24,6 +24,7 @@ use crate::identity::accounts::User;
 use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, secret};
 
 /// Bytes of a token's digest that form its ID.
@@ -140,6 +141,9 @@ impl ReplicatedCommand for CreateEnrollmentToken {
 
     /// The token decides about the attributes of its clusters, and so about their policies.
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_CREATE_ENROLLMENT_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(token_name(&self.token.as_ref().map_or_default(|token| id_of(&token.digest))))
@@ -223,6 +227,8 @@ impl ReplicatedCommand for RevokeEnrollmentToken {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_REVOKE_ENROLLMENT_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     /// An unknown ID is not recorded, because the caller may have passed the secret token instead.

@@ -33,6 +33,7 @@ use crate::fleet::attributes::Attributes;
 use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::secret::Digest;
 use crate::selector::keyed::KeyedSelector;
 use crate::selector::{self, Selector};
@@ -319,6 +320,9 @@ impl ReplicatedCommand for SetAccessPolicy {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_SET_POLICY);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("policy:{}", self.policy.as_ref().map_or("", |policy| &policy.name)))
@@ -413,6 +417,8 @@ impl ReplicatedCommand for RemoveAccessPolicy {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_REMOVE_POLICY);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -438,6 +444,8 @@ impl ReplicatedCommand for EndPolicies {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     /// Each policy gets a record of its own.

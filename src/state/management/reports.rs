@@ -24,6 +24,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::fleet::health::protection;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::secret::{self, cluster_secret_digest};
 use crate::time::DurationExt as _;
 use crate::{LogTime, State, limits, owner};
@@ -216,6 +217,8 @@ impl ReplicatedCommand for RecordSyncs {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// Agents must be able to confirm locks when a disk is nearly full. The growth is bounded,
     /// because each cluster has only one report.
     const GROWS_STATE: bool = false;

@@ -19,6 +19,7 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner};
 
 /// Which policies the agent of a cluster enforces.
@@ -129,7 +130,7 @@ impl AgentHandler<'_> {
                 id,
                 Some(report.facts()),
                 &AccessFacts::default(),
-                self.entry.time,
+                self.entry,
             );
         }
         self.management.access_reports.remove(id);
@@ -257,6 +258,8 @@ impl ReplicatedCommand for ConfirmPolicies {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_CONFIRM_POLICIES);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -27,6 +27,7 @@ use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
+use crate::rpcs::Rpc;
 use crate::{LogTime, State, limits, owner};
 
 /// The shortest gap that is recorded. No group is restored and restarted faster. Revisions can be
@@ -104,6 +105,8 @@ impl ReplicatedCommand for RecordRollback {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -12,6 +12,7 @@ use super::{ADMINISTRATOR, AgentHandler, Agents, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 /// How long the previous secrets outlast a rotation, for requests that pachd has started.
@@ -22,6 +23,9 @@ impl ReplicatedCommand for RequestRotation {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_ROTATE_SECRETS);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(match self.clusters.as_slice() {

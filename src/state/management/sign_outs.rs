@@ -22,6 +22,7 @@ use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{LogTime, State, limits, owner, rejection};
 
 /// The name of the lock that carries a batch. A lock with a user's own name would replace a real
@@ -181,6 +182,8 @@ impl ReplicatedCommand for SignOutUsers {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 

@@ -18,10 +18,6 @@ use crate::level::Feature;
 use crate::limits;
 use crate::texts::sanitized;
 
-/// A row cannot store that yet. Delete this in 0.14.0.
-const KEPT_AT_LEVEL_12: &str = "its agent keeps policies that Muster has lost: repeat those changes, or \
-    drop them with muster upgrade finalize and muster restore confirm";
-
 impl Agents<'_> {
     /// The report to store. It keeps confirmed and orphaned locks from the previous report.
     pub(super) fn report_record(
@@ -73,10 +69,6 @@ impl Agents<'_> {
         if self.entry.has(Feature::OwnRows) {
             report.set_kept_policies(kept_policies);
             report.has_newer_state |= kept_policies.is_some();
-        } else if kept_policies.is_some()
-            && let Some(observation) = &mut report.observation
-        {
-            KEPT_AT_LEVEL_12.clone_into(&mut observation.policies_problem);
         }
 
         let is_new_agent = received.policies == 0;

@@ -12,6 +12,7 @@ use crate::auth::principal::{self, Principal};
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner};
 
 impl ReplicatedCommand for WithdrawRoles {
@@ -19,6 +20,8 @@ impl ReplicatedCommand for WithdrawRoles {
     type Reply = ();
 
     const ACCESS: AccessRule = ADMINISTRATOR;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_WITHDRAW_ROLES);
+    const SETTING_MAY_OWN: bool = false;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 

@@ -15,6 +15,7 @@ use crate::events::{Details, Event};
 use crate::fleet::health::timeline::Outage;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::texts::seconds_with_zeros;
 use crate::time::LogTime;
 use crate::{State, limits, owner, selector};
@@ -24,6 +25,8 @@ impl ReplicatedCommand for EvaluateFleet {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -71,6 +74,8 @@ impl ReplicatedCommand for ConfigureMonitoring {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 
@@ -94,6 +99,9 @@ impl ReplicatedCommand for DeclareOutage {
     type Reply = ();
 
     const ACCESS: AccessRule = FLEET_CHANGE;
+    const RPC: Option<Rpc> = Some(rpcs::FLEET_DECLARE_OUTAGE);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let region = self.outage.as_ref().map_or_default(|it| it.region.as_str());

@@ -19,6 +19,7 @@ use crate::incidents::ReceiverSet;
 use crate::incidents::addresses_of;
 use crate::level::Feature;
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::time::{LogTime, TICK};
 use crate::{State, limits, owner};
 
@@ -39,6 +40,9 @@ impl ReplicatedCommand for SetReceiver {
     type Reply = ();
 
     const ACCESS: AccessRule = OPERATOR_CHANGE;
+    const RPC: Option<Rpc> = Some(rpcs::NOTIFICATION_SET);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
         Some(resource(self.settings.as_ref().map_or("", |settings| &settings.name), state))
@@ -252,6 +256,8 @@ impl ReplicatedCommand for RemoveReceiver {
     type Reply = ();
 
     const ACCESS: AccessRule = OPERATOR_CHANGE;
+    const RPC: Option<Rpc> = Some(rpcs::NOTIFICATION_REMOVE);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
@@ -272,6 +278,8 @@ impl ReplicatedCommand for RetryDeliveries {
     type Reply = ();
 
     const ACCESS: AccessRule = OPERATOR_CHANGE;
+    const RPC: Option<Rpc> = Some(rpcs::NOTIFICATION_RETRY);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, state: &State) -> Option<String> {

@@ -20,6 +20,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::incidents::Recipient;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
 
@@ -28,6 +29,8 @@ impl ReplicatedCommand for RecordDeliveries {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

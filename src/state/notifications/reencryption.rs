@@ -9,6 +9,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
 use crate::rejection::invalid;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner};
 
 impl ReplicatedCommand for ReencryptReceiver {
@@ -16,6 +17,8 @@ impl ReplicatedCommand for ReencryptReceiver {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, state: &State) -> Option<String> {

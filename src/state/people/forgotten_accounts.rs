@@ -17,6 +17,7 @@ use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::rejection::invalid;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner};
 
 impl ReplicatedCommand for ForgetAccounts {
@@ -24,6 +25,8 @@ impl ReplicatedCommand for ForgetAccounts {
     type Reply = TokensRemoved;
 
     const ACCESS: AccessRule = LockUser::ACCESS;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_FORGET_USERS);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

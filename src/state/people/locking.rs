@@ -20,6 +20,7 @@ use crate::management::policies::is_mistyped_user;
 use crate::management::require_management;
 use crate::names::NoteRule;
 use crate::rejection::invalid;
+use crate::rpcs::{self, Rpc};
 use crate::time::TICK;
 use crate::{LogTime, State, limits, owner};
 
@@ -29,6 +30,8 @@ impl ReplicatedCommand for LockUser {
 
     const ACCESS: AccessRule =
         AccessRule::PermissionIfAuthOn(Permission::ClusterAuthRevokeUserTokens);
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_LOCK_USER);
+    const SETTING_MAY_OWN: bool = false;
     /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 

@@ -13,6 +13,7 @@ use crate::earlier_levels::provider::end_sessions_at_level_3;
 use crate::identity::accounts::AccountRef;
 use crate::identity::table::Row;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::time::TICK;
 use crate::{State, limits, owner, rejection};
 
@@ -62,6 +63,8 @@ impl ReplicatedCommand for EndSessions {
     type Reply = SessionsEnded;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
+    const RPC: Option<Rpc> = Some(rpcs::PROVIDER_REVOKE_SESSIONS);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     /// A user needs no role to sign out, so the audit log aggregates frequent logouts.
     const NEEDS_ROLE: bool = false;

@@ -11,6 +11,7 @@ use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::earlier_levels::people::level3::end_logins_at_level_3;
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, rejection, secret};
 
 /// Revokes all tokens of one subject with one entry. Further entries may be needed to delete them.
@@ -20,6 +21,8 @@ impl ReplicatedCommand for RevokeTokensOf {
     type Reply = TokensRemoved;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_REVOKE_AUTH_TOKENS_FOR_USER);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -63,6 +66,9 @@ impl ReplicatedCommand for RestoreToken {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRestoreToken);
+    const RPC: Option<Rpc> = Some(rpcs::AUTH_RESTORE_AUTH_TOKEN);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("token of {}", self.subject))

@@ -18,6 +18,7 @@ use crate::identity::addresses::current_address;
 use crate::level::Feature;
 use crate::management::require_management;
 use crate::rejection::invalid;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner};
 
 impl ReplicatedCommand for UnlockUser {
@@ -25,6 +26,8 @@ impl ReplicatedCommand for UnlockUser {
     type Reply = ();
 
     const ACCESS: AccessRule = LockUser::ACCESS;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_UNLOCK_USER);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -234,6 +237,8 @@ impl ReplicatedCommand for ReleaseFromLock {
     type Reply = ();
 
     const ACCESS: AccessRule = LockUser::ACCESS;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_RELEASE_FROM_LOCK);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -13,6 +13,7 @@ use crate::auth::{AuthState, groups};
 use crate::command::ReplicatedCommand;
 use crate::earlier_levels::auth::update_groups_at_level_3;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::secret::{self, Digest};
 use crate::{LogTime, State, owner, rejection};
 
@@ -22,6 +23,9 @@ impl ReplicatedCommand for IssueUserToken {
     type Reply = TokenIssued;
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -148,6 +152,9 @@ impl ReplicatedCommand for FinishLogin {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         None

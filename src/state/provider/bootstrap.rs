@@ -11,6 +11,7 @@ use crate::command::ReplicatedCommand;
 use crate::directory::Directories;
 use crate::identity::{IdentityState, config};
 use crate::level::Feature;
+use crate::rpcs::{self, Rpc};
 use crate::{State, owner};
 
 /// Deletes the whole state of the identity provider.
@@ -19,6 +20,8 @@ impl ReplicatedCommand for DeleteIdentity {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterDeleteAll);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_DELETE_ALL);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -45,6 +48,9 @@ impl ReplicatedCommand for BootstrapIdentity {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("identity provider".to_owned())

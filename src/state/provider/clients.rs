@@ -13,6 +13,7 @@ use crate::identity::client_owners::new_owner;
 use crate::identity::clients::{describe, require, validated};
 use crate::level::Feature;
 use crate::names::check_visible;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 /// Checks a creation, and returns the new client, or the existing one if the creation is repeated.
@@ -57,6 +58,9 @@ impl ReplicatedCommand for CreateClient {
     type Reply = ClientCreated;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateOidcClient);
+    const RPC: Option<Rpc> = Some(rpcs::PROVIDER_CREATE_CLIENT);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(self.client.as_ref().map_or("", |it| &it.id)))
@@ -88,6 +92,8 @@ impl ReplicatedCommand for DeleteClient {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityDeleteOidcClient);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_DELETE_OIDC_CLIENT);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -10,6 +10,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::codes::{check, is_redeemable};
 use crate::identity::grants::{grant_id_of, grant_invalid, user_of};
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{LogTime, State, owner, rejection, secret};
 
 /// Issues a code for a login. Until the code is redeemed, a retry of the command succeeds and
@@ -19,6 +20,9 @@ impl ReplicatedCommand for IssueCode {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
     /// A user needs no role to log in, so the audit log aggregates frequent logins.
     const NEEDS_ROLE: bool = false;
 

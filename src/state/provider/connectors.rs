@@ -10,6 +10,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::identity::connectors::{check, check_capacity};
 use crate::names::check_visible;
+use crate::rpcs::{self, Rpc};
 use crate::{State, owner, rejection};
 
 fn describe(id: &str) -> String {
@@ -28,6 +29,9 @@ impl ReplicatedCommand for CreateConnector {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateIdp);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_CREATE_IDP_CONNECTOR);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(self.connector.as_ref().map_or("", |it| &it.id)))
@@ -59,6 +63,9 @@ impl ReplicatedCommand for UpdateConnector {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_UPDATE_IDP_CONNECTOR);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(self.connector.as_ref().map_or("", |it| &it.id)))
@@ -87,6 +94,8 @@ impl ReplicatedCommand for DeleteConnector {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityDeleteIdp);
+    const RPC: Option<Rpc> = Some(rpcs::IDENTITY_DELETE_IDP_CONNECTOR);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

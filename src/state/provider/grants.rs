@@ -23,6 +23,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::grants::{ID_BYTES, grant_id_of, grant_invalid, user_of};
 use crate::identity::{clients, codes};
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::secret::{self, Digest};
 use crate::{State, limits, owner, rejection};
 
@@ -43,6 +44,9 @@ impl ReplicatedCommand for RedeemCode {
     type Reply = Option<Granted>;
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(clients::describe(&self.client_id))
@@ -183,6 +187,9 @@ impl ReplicatedCommand for RefreshGrant {
     type Reply = Option<Granted>;
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(clients::describe(&self.client_id))
@@ -289,6 +296,9 @@ impl ReplicatedCommand for LeaseRefresh {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     /// The refresh is audited later, by `RefreshGrant`.
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -329,6 +339,8 @@ impl ReplicatedCommand for EndGrant {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
 
@@ -367,6 +379,8 @@ impl ReplicatedCommand for ForgetGrants {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 

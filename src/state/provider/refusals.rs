@@ -9,6 +9,7 @@ use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::texts::sanitized;
 use crate::{State, limits, owner};
 
@@ -21,6 +22,8 @@ impl ReplicatedCommand for RecordRefusal {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     /// A user without any role can cause a refusal.
     const NEEDS_ROLE: bool = false;

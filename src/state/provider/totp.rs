@@ -29,6 +29,7 @@ use crate::identity::grants::{grant_invalid, user_of};
 use crate::level::Feature;
 use crate::people::People;
 use crate::people::end_access::Scope;
+use crate::rpcs::{self, Rpc};
 use crate::{LogTime, State, limits, owner, rejection};
 
 /// This many wrong codes in a row cause the first block. Each further one doubles its length.
@@ -113,6 +114,9 @@ impl ReplicatedCommand for EnrollTotp {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("new authenticator app of {}", user_of_attempt(self.attempt.as_ref())?))
@@ -158,6 +162,8 @@ impl ReplicatedCommand for RecordTotpAttempt {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const NEEDS_ROLE: bool = false;
 
@@ -219,6 +225,8 @@ impl ReplicatedCommand for ResetTotp {
     type Reply = SessionsEnded;
 
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
+    const RPC: Option<Rpc> = Some(rpcs::PROVIDER_RESET_TOTP);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -253,6 +261,8 @@ impl ReplicatedCommand for ReencryptTotp {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -13,6 +13,7 @@ use crate::earlier_levels::registration::note_sender_at_level_2;
 use crate::events::Event;
 use crate::level::Feature;
 use crate::names::check_visible;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection, secret};
 
 /// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
@@ -23,6 +24,8 @@ impl ReplicatedCommand for RecordHeartbeats {
 
     /// Each heartbeat has its own credentials: ID and secret.
     const ACCESS: AccessRule = Open;
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_HEARTBEAT);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

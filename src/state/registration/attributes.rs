@@ -15,6 +15,7 @@ use crate::fleet::attribute_changes::{AttributeChange, describe_change};
 use crate::fleet::attributes::Attributes;
 use crate::fleet::cluster_unknown;
 use crate::names::{NoteRule, check_visible};
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 /// Changes attributes of clusters; all of them must exist.
@@ -23,6 +24,9 @@ impl ReplicatedCommand for SetClusterAttributes {
     type Reply = ();
 
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
+    const RPC: Option<Rpc> = Some(rpcs::FLEET_SET_ATTRIBUTES);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn access(&self) -> AccessRule {
         // Every field is named, so that a new one cannot be left to the on-call role by accident.

@@ -15,6 +15,7 @@ use crate::fleet::secrets::NO_SECRET;
 use crate::fleet::{Cluster, OWN_ID, SharedCluster, cluster_unknown, count_licensed_clusters};
 use crate::level::{AppliedEntry, Feature};
 use crate::names::check_visible;
+use crate::rpcs::{self, Rpc};
 use crate::secret::{self, Digest};
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection};
@@ -52,6 +53,9 @@ impl ReplicatedCommand for AddCluster {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseAddCluster);
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_ADD_CLUSTER);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(format!("cluster:{}", self.id))
@@ -134,6 +138,9 @@ impl ReplicatedCommand for UpdateCluster {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_UPDATE_CLUSTER);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
         let resource = format!("cluster:{}", self.id);
@@ -235,6 +242,8 @@ impl ReplicatedCommand for DeleteCluster {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseDeleteCluster);
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_DELETE_CLUSTER);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -259,6 +268,8 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterDeleteAll);
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_DELETE_ALL);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -29,6 +29,7 @@ use crate::management::rotation::agent_name;
 use crate::management::{require_management, sorted_distinct};
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::secret::{self, Digest};
 use crate::{State, limits, owner};
 
@@ -46,6 +47,9 @@ impl ReplicatedCommand for EnrollCluster {
     /// The holder of an enrollment token needs no role, nor does an agent. `execute` checks their
     /// secrets.
     const ACCESS: AccessRule = AccessRule::Open;
+    const RPC: Option<Rpc> = Some(rpcs::MANAGEMENT_ENROLL);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn access(&self) -> AccessRule {
         let has_secret = self.by_agent || !self.enrollment_token_digest.is_empty();

@@ -20,6 +20,7 @@ use crate::enterprise::LicenseRegistration;
 use crate::fleet::attributes::check_heartbeat;
 use crate::license::StoredLicense;
 use crate::quarantine::Quarantine;
+use crate::rpcs::{self, Rpc};
 use crate::time::LogTime;
 use crate::{State, limits, owner, rejection, secret};
 
@@ -49,6 +50,9 @@ impl ReplicatedCommand for ActivateEnterprise {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseActivate);
+    const RPC: Option<Rpc> = Some(rpcs::ENTERPRISE_ACTIVATE);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("enterprise".to_owned())
@@ -90,6 +94,8 @@ impl ReplicatedCommand for DeactivateEnterprise {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseDeactivate);
+    const RPC: Option<Rpc> = Some(rpcs::ENTERPRISE_DEACTIVATE);
+    const SETTING_MAY_OWN: bool = true;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -133,6 +139,8 @@ impl ReplicatedCommand for HeartbeatEnterprise {
     type Reply = EnterpriseState;
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseHeartbeat);
+    const RPC: Option<Rpc> = Some(rpcs::ENTERPRISE_HEARTBEAT);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 
@@ -196,6 +204,9 @@ impl ReplicatedCommand for BootstrapEnterprise {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("license, enterprise".to_owned())

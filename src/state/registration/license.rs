@@ -13,6 +13,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::events::Event;
 use crate::fleet::OWN_ID;
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, rejection};
 
 /// Stores a license. The server's own enterprise state changes with this entry, not at the next
@@ -22,6 +23,9 @@ impl ReplicatedCommand for ActivateLicense {
     type Reply = LicenseActivated;
 
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseActivate);
+    const RPC: Option<Rpc> = Some(rpcs::LICENSE_ACTIVATE);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("license".to_owned())

@@ -15,6 +15,7 @@ use crate::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::enterprise::LicenseRegistration;
+use crate::rpcs::{self, Rpc};
 use crate::secret::{self, Digest};
 use crate::{State, limits, owner, rejection};
 
@@ -24,6 +25,9 @@ impl ReplicatedCommand for JoinLicenseServer {
     type Reply = ();
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseActivate);
+    const RPC: Option<Rpc> = Some(rpcs::ENTERPRISE_ACTIVATE);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some("enterprise".to_owned())
@@ -61,6 +65,8 @@ impl ReplicatedCommand for TakeLicenseServerAnswer {
     type Reply = EnterpriseState;
 
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseHeartbeat);
+    const RPC: Option<Rpc> = Some(rpcs::ENTERPRISE_HEARTBEAT);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
     const IS_PERIODIC: bool = true;
 

@@ -8,6 +8,7 @@ use crate::command::{ReplicatedCommand, changed_fields};
 use crate::management::rotation::agent_name;
 use crate::management::{require_management, sorted_distinct};
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner, secret};
 
 impl ReplicatedCommand for SubmitSecrets {
@@ -17,6 +18,9 @@ impl ReplicatedCommand for SubmitSecrets {
     /// An agent has neither a token nor a role. `execute` checks the cluster's ID and the agent's
     /// secret instead.
     const ACCESS: AccessRule = AccessRule::Open;
+    const RPC: Option<Rpc> = Some(rpcs::AGENT_SUBMIT_SECRETS);
+    const SETTING_MAY_OWN: bool = true;
+    const GROWS_STATE: bool = true;
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

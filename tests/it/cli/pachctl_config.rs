@@ -230,7 +230,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         COMPONENT           VERSION             
         pachctl             2.11.6              
         pachd               2.11.6              
-        2| muster 0.13.0
+        2| muster 0.14.0
         $ version --raw
         {
           "major": 2,
@@ -251,7 +251,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         micro: 6
         $ version -o json
         {
-          "muster": "0.13.0",
+          "muster": "0.14.0",
           "pachctl": "2.11.6",
           "pachd": "2.11.6"
         }
@@ -262,7 +262,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         COMPONENT           VERSION             
         pachctl             2.11.6              
         pachd               2.11.6              
-        2| muster 0.13.0
+        2| muster 0.14.0
         $ version x
         2| expected 0 arguments, got 1
         2| 
@@ -274,7 +274,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         $ version --timeout 200ms
         COMPONENT           VERSION             
         pachctl             2.11.6              
-        2| muster 0.13.0
+        2| muster 0.14.0
         2| could not connect to pachd at "grpc://127.0.0.1:1": context deadline exceeded
         exit 1
         $ license get-state --rpc-timeout 200ms

@@ -143,8 +143,6 @@ async fn an_old_disk_that_no_peer_remembers_catches_up_and_takes_writes() {
     replicas.set_data_folder(0, old);
     (1..3).for_each(|at| replicas.launch(at));
     replicas.wait_ready();
-    // An incarnation counts seconds, so these quick starts may have run ahead of the clock.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     replicas.restart(0);
 
     register(&replicas, 0, "old-disk").await;

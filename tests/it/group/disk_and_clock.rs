@@ -13,6 +13,7 @@ use muster_proto::v1::{
 use tonic::{Code, Status};
 
 use crate::support::authority::code;
+use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::process::EXIT_START_FAILED;
 use crate::support::replicas::{Replicas, Setup};
@@ -41,6 +42,12 @@ async fn full_disk_rejects_only_writes_that_need_space() {
     let secret = client.add("kept", "grpc://member:1").await.unwrap();
     client.add("deleted", "grpc://member:1").await.unwrap();
 
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let ok =
+        |command: &str, input: &str| cli.ok_with(&command.split(' ').collect::<Vec<_>>(), input);
+    let policy = "policies: {p: {all: true, principals: ['group:g', 'user:ann@example.com'], roles: [debugger]}}";
+    ok("apply -f - --yes --force", policy);
+
     // Less than a quarter of the disk, but more than the 64 MiB that the log needs.
     let ballast = disk.fill(72);
     let refused = add_until_rejected(&client, "more").await;
@@ -54,6 +61,9 @@ async fn full_disk_rejects_only_writes_that_need_space() {
     }
     client.delete("deleted").await.unwrap();
     assert_eq!(client.clusters().await.unwrap().len(), before - 1);
+    cli.run(&["user", "release", "ann@example.com", "--yes"]);
+    assert!(!ok("export policies", "").contains("ann@example.com"));
+    ok("apply -f - --prune --yes", "policies: {}");
     assert!(replicas.process(0).exit_status().is_none());
 
     fs::remove_file(&ballast).unwrap();

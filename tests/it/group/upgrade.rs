@@ -20,8 +20,8 @@ pub(crate) struct Release {
     pub(crate) feature_level: u32,
 }
 
-/// Version 0.12.0.
-pub(crate) const PREVIOUS: Release = Release { commit: "c18066e9", feature_level: level::FLOOR };
+/// Version 0.13.0.
+pub(crate) const PREVIOUS: Release = Release { commit: "be7ca9f5", feature_level: level::FLOOR };
 
 impl Release {
     pub(crate) fn binary(&self) -> Option<PathBuf> {

@@ -325,6 +325,7 @@ fn record_users(recorder: &mut Recorder) {
 async fn record_management(recorder: &mut Recorder) {
     recorder.record("cluster enrollment-token create", "");
     recorder.record("cluster enrollment-token list", "");
+    recorder.record("cluster enroll", "new --url=https://new.example");
     let pachd = TestPachd::start(12).await;
     recorder.record("cluster create", &format!("lab --cluster={} --yes", pachd.address));
     let (mut command, home) = (muster(), recorder.cli.home());

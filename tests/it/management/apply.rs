@@ -303,7 +303,7 @@ fn the_clients_of_clusters_are_protected(cli: &Cli, pachd: &TestPachd) {
     assert_eq!(run(cli, "export clients", "", 0).out, "clients: {}\n");
     assert!(run(cli, "apply --prune --yes -f -", "clients: {}", 0).out.starts_with("No changes"));
 
-    // As in an export of 0.12.0, before and after the cluster is retired.
+    // A file names the client, before and after the cluster is retired.
     let exported = "clients: {lab: {name: lab, secret: stored, redirect_uris: \
         ['http://old.example/authorization-code/callback']}}";
     for reason in ["the logins at the cluster lab use it", "its cluster is not registered"] {

@@ -6,7 +6,7 @@ use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{
     ApplyConfigurationRequest, Configuration, ConfigurationSection, PlanConfigurationRequest,
 };
-use muster_state::{level, limits};
+use muster_state::limits;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -16,7 +16,7 @@ use crate::support::auth::{ROOT_TOKEN, activate_auth, root_cli, with_token};
 use crate::support::cli::Cli;
 use crate::support::process::Process;
 use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
-use crate::support::replicas::{Replicas, Setup, deferred_at, muster};
+use crate::support::replicas::{Replicas, muster};
 use crate::support::test_pachd::TestPachd;
 
 fn policies(prefix: &str, count: usize) -> Value {
@@ -167,28 +167,6 @@ async fn files_and_commands_keep_to_their_own_entries() {
         admin.fails("apply -f all.yaml --yes", 2, "all: true");
     }
     admin.fails("silence create everything --selector= --for 1h", 2, "--all");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn before_the_finalization_no_halfway_state_grants_a_role() {
-    let env = deferred_at(level::FLOOR);
-    let replicas = Replicas::start_with(1, Setup { env, ..Setup::default() });
-    replicas.client(0).activate(&crate::support::authority::code()).await.unwrap();
-    let admin = Administrator { cli: Cli::connected(&replicas.pachd_address(0)), replicas };
-    admin.ok("license add-cluster --id a --address grpc://a.example:30650");
-    let files = |team: &str, role: &str| {
-        let policy = json!({"selector": "team=hr", "principals": ["group:g"], "roles": [role]});
-        let files =
-            json!({"clusters": {"a": {"labels": {"team": team}}}, "policies": {"p": policy}});
-        admin.write("all.json", &files.to_string());
-    };
-
-    files("lab", "clusterAdmin");
-    admin.ok("apply -f all.json --yes");
-    files("hr", "repoReader");
-    admin.fails("apply -f all.json --yes", 2, "would briefly apply to a");
-    admin.ok("upgrade finalize --yes");
-    admin.ok("apply -f all.json --yes");
 }
 
 #[tokio::test(flavor = "multi_thread")]

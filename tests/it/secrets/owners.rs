@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use muster_pachyderm::enterprise_v2::ActivateRequest;
 use muster_pachyderm::identity_v2::{CreateOidcClientRequest, OidcClient};
 use tempfile::TempDir;
 
@@ -173,6 +174,23 @@ async fn a_setting_refuses_every_other_writer_of_what_it_owns() {
         run(&outsider, "idp delete-client unknown", "");
         run(&outsider, "status", "").out.contains("HEALTHY").then_some(())
     });
+
+    let elsewhere = ActivateRequest {
+        license_server: format!(
+            "grpc://{}",
+            site.replicas.pachd_address(0).trim_start_matches("grpc://")
+        ),
+        id: "localhost".to_owned(),
+        secret: "a secret of the environment".to_owned(),
+    };
+    let activated = site
+        .replicas
+        .client(0)
+        .enterprise
+        .clone()
+        .activate(with_token(elsewhere, ROOT_TOKEN))
+        .await;
+    assert!(activated.unwrap_err().message().contains("LICENSE_KEY"));
 
     for cli in [root_cli(&site.replicas, 0), outsider] {
         for Change { owner, command, input, .. } in changes(&site.issuer) {

@@ -9,7 +9,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use super::single_core;
 use crate::core::message::{Kind, PeerMessage, SnapshotOffer};
 use crate::core::timers::splitmix;
-use crate::core::{Core, Input, Output, Proposal};
+use crate::core::{Core, Input, Output, Payload, Proposal};
 use crate::snapshot::SnapshotMeta;
 use crate::types::{ClockReading, GroupId, ReplicaId, Timestamp};
 
@@ -95,7 +95,8 @@ impl MessageGenerator {
             4 => Input::CancelProposal { sequence },
             _ => Input::Propose(vec![Proposal {
                 sequence,
-                data: Bytes::from_static(b"data"),
+                lowest_pending: 1,
+                payload: Payload::Command(Bytes::from_static(b"data")),
                 grows_state: false,
             }]),
         }
@@ -150,7 +151,7 @@ fn invalid_messages_never_cause_a_panic() {
             let _refused = core.step(ClockReading::default(), inputs, &mut out);
             pending.extend(out.into_iter().filter_map(|output| match output {
                 Output::Persist { number, .. } => Some(Input::Persisted { number }),
-                Output::Apply { entries } => {
+                Output::Apply { entries, .. } => {
                     Some(Input::Applied { index: entries.last().unwrap().index })
                 }
                 Output::Install { meta } => Some(Input::Applied { index: meta.index }),

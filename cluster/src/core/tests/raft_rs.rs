@@ -7,11 +7,10 @@ use raft::{ReadOnlyOption, StateRole};
 
 use super::test_group::TestGroup;
 use super::{NO_SNAPSHOTS, single_core, step};
-use crate::client_sessions::Envelope;
 use crate::core::message::{Kind, PeerMessage};
-use crate::core::{Core, CoreError, Input, Output, Proposal, raft_conf, raft_config};
+use crate::core::{Core, CoreError, Input, Output, Payload, Proposal, raft_conf, raft_config};
 use crate::members::ConfChange;
-use crate::types::{ClockReading, ReplicaId, RequestId};
+use crate::types::{ClockReading, ReplicaId};
 
 fn change(core: &mut Core, step: &ConfChange) {
     core.membership.conf = step.apply_to(&core.membership.conf);
@@ -56,12 +55,8 @@ fn pitfall03_a_single_voter_sends_nothing_before_its_term_is_persisted() {
     let mut core = single_core(&[1]);
     change(&mut core, &ConfChange::AddLearner(ReplicaId(2)));
     let mut out = step(&mut core, Input::Tick);
-    let data = Envelope::new(
-        RequestId { replica: ReplicaId(1), incarnation: 1, sequence: 1 },
-        1,
-        Bytes::new(),
-    );
-    let proposal = Proposal { sequence: 1, data: data.write(), grows_state: false };
+    let payload = Payload::Command(Bytes::new());
+    let proposal = Proposal { sequence: 1, lowest_pending: 1, payload, grows_state: false };
     out.extend(step(&mut core, Input::Propose(vec![proposal])));
     assert_eq!(core.node.raft.state, StateRole::Leader);
     let mut numbers = out.iter().filter_map(|output| match output {

@@ -1,14 +1,10 @@
 //! Scenarios with a whole group.
 
-use bytes::Bytes;
-
 use super::NO_SNAPSHOTS;
 use super::test_group::TestGroup;
-use crate::client_sessions::Envelope;
-use crate::core::message::{Forward, Kind, PeerMessage};
 use crate::core::{Input, Output, RaftRole, SnapshotPolicy};
 use crate::disk::DiskHealth;
-use crate::types::{ClockReading, ReplicaId, RequestId};
+use crate::types::{ClockReading, ReplicaId};
 
 #[test]
 fn three_replicas_elect_one_leader_and_replicate() {
@@ -243,6 +239,19 @@ fn pitfall10_an_aborted_snapshot_transfer_is_restarted() {
 }
 
 #[test]
+fn a_lost_offer_is_repeated_within_an_election_timeout() {
+    let (mut group, leader, behind) = group_with_lagging_follower();
+    group.disconnected.clear();
+    group.until_exactly("an offer", |group| group.snapshots_sent > 0);
+    group.replicas.get_mut(&behind).unwrap().inbox.clear();
+    // The sender would abort the transfer after 300 ticks.
+    for _ in 0..12 {
+        group.tick();
+    }
+    assert_eq!(group.commands(behind), group.commands(leader));
+}
+
+#[test]
 fn an_offered_snapshot_that_was_deleted_is_replaced_at_once() {
     let (mut group, leader, behind) = group_with_lagging_follower();
     group.disconnected.clear();
@@ -462,21 +471,13 @@ fn a_leader_with_low_disk_space_rejects_growing_proposals_of_all_replicas() {
             group.has_response(id, other) && group.replicas[&id].rejected.contains(&growth)
         });
     }
-    // A follower of an older release does not report which proposals let the state grow.
-    let request = RequestId { replica: follower, incarnation: 1, sequence: 99 };
-    let envelopes = vec![Envelope::new(request, 1, Bytes::from_static(b"old")).write()];
-    let sequences = vec![99];
-    let forward = Forward { sequences, envelopes, incarnation: 1, growing: Vec::new() };
-    group.deliver(follower, leader, PeerMessage::payload(Kind::Forward(forward)));
-    group.until("a response", |group| group.has_response(follower, 99));
 
     group.health.clear();
     group.tick();
     let sequence = group.propose_as(follower, "space is available", true);
     group.until("a response", |group| group.has_response(follower, sequence));
     group.until_equal();
-    let all =
-        ["settle", "follower is low", "not growing", "not growing", "old", "space is available"];
+    let all = ["settle", "follower is low", "not growing", "not growing", "space is available"];
     assert_eq!(group.commands(leader), all);
 }
 
@@ -485,7 +486,7 @@ fn proposals_that_may_be_appended_are_accepted_despite_low_disk_space() {
     let mut group = TestGroup::new(3, NO_SNAPSHOTS);
     let leader = group.elect();
     let follower = group.follower();
-    group.write(leader, "settle");
+    group.write(follower, "settle");
     // Either the request or the response is lost.
     group.disconnected.insert(leader);
     let sequence = group.propose_as(follower, "once", true);

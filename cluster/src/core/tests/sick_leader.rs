@@ -171,3 +171,27 @@ fn a_leader_whose_entries_are_lost_steps_down_if_the_others_can_elect() {
     assert_eq!(leaders(&mut group).len(), 2);
     group.write(stopped, "after the election");
 }
+
+#[test]
+fn a_voter_at_which_requests_fail_is_elected_only_if_no_other_can_be() {
+    for are_both_impaired in [false, true] {
+        for position in 0..2 {
+            let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+            group.until("a leader", |group| group.leader().is_some());
+            let leader = group.leader().unwrap();
+            group.write(leader, "first");
+            group.crash(leader);
+            let followers = group.running();
+            for (at, &id) in followers.iter().enumerate() {
+                if at == position || are_both_impaired {
+                    impair(&mut group, id, Impairment::FAILS_SOME_REQUESTS);
+                }
+                group.step(id, vec![Input::PeerDown(leader)]);
+            }
+
+            let leaders = leaders(&mut group);
+            assert_eq!(leaders.len(), 1);
+            assert!(are_both_impaired || leaders[0] != followers[position]);
+        }
+    }
+}

@@ -7,11 +7,11 @@ use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
 use super::member;
-use crate::client_sessions::{Envelope, ReplicatedState};
+use crate::client_sessions::ReplicatedState;
 use crate::core::message::{Kind, PeerMessage};
 use crate::core::timers::splitmix;
 use crate::core::{
-    Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal, RaftRole,
+    Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Payload, Proposal, RaftRole,
     SnapshotPolicy, reconcile,
 };
 use crate::disk::DiskHealth;
@@ -23,7 +23,7 @@ use crate::members::{
 use crate::snapshot::SnapshotMeta;
 use crate::stall::StallAction;
 use crate::state_machine::{CommittedCommand, LoadError, StateMachine};
-use crate::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
+use crate::types::{ClockReading, GroupId, GroupMember, ReplicaId, Timestamp};
 
 /// Stores all commands and the current format; the response is the number of commands.
 pub(super) struct CommandLog(pub(super) Vec<Bytes>, pub(super) u32);
@@ -233,11 +233,12 @@ impl TestGroup {
             Err(CoreError::UnsupportedFormats { .. }) => return self.stop_outdated(id),
             other => other.unwrap(),
         };
+        let loaded = Input::SessionLoaded { incarnation: state.incarnation_of(id) };
         let replica = TestReplica {
             core,
             state,
             writes: VecDeque::new(),
-            inbox: VecDeque::new(),
+            inbox: VecDeque::from([loaded]),
             receiving: Vec::new(),
             receiving_meta: None,
             sequence: 0,
@@ -380,10 +381,16 @@ impl TestGroup {
             Output::Send { payload, .. }
                 if self.small_mtu.contains(&id) && payload.len() > 1_400 => {}
             Output::Send { to, payload, .. } => self.deliver(id, to, payload),
-            Output::Apply { entries } => apply(replica, id, disk.incarnation, &entries),
+            Output::Apply { entries, own } => apply(replica, &entries, &own),
+            Output::StoreIncarnation(number) => {
+                disk.incarnation = number;
+                replica.inbox.push_back(Input::IncarnationStored(number));
+            }
             Output::Install { meta } => {
                 let chunks = disk.snapshots[&meta.index].1.clone();
                 replica.state = ReplicatedState::load(&mut chunks.into_iter()).unwrap();
+                let incarnation = replica.state.incarnation_of(id);
+                replica.inbox.push_back(Input::SessionLoaded { incarnation });
                 replica.inbox.push_back(Input::Applied { index: meta.index });
             }
             Output::ReadAt { ticket, index } => {
@@ -537,17 +544,12 @@ impl TestGroup {
     }
 
     pub(super) fn propose_as(&mut self, id: ReplicaId, command: &str, grows: bool) -> u64 {
-        let incarnation = self.disks[&id].incarnation;
         let replica = self.replicas.get_mut(&id).unwrap();
         replica.sequence += 1;
         let sequence = replica.sequence;
-        let request = RequestId { replica: id, incarnation, sequence };
-        let data = Envelope::new(request, 1, Bytes::from(command.to_owned())).write();
-        replica.inbox.push_back(Input::Propose(vec![Proposal {
-            sequence,
-            data,
-            grows_state: grows,
-        }]));
+        let payload = Payload::Command(Bytes::from(command.to_owned()));
+        let proposal = Proposal { sequence, lowest_pending: 1, payload, grows_state: grows };
+        replica.inbox.push_back(Input::Propose(vec![proposal]));
         sequence
     }
 
@@ -581,46 +583,32 @@ impl TestGroup {
     }
 }
 
-pub(super) fn apply(
-    replica: &mut TestReplica,
-    id: ReplicaId,
-    incarnation: u64,
-    entries: &[LogEntry],
-) {
-    let mut done = Vec::new();
+fn apply(replica: &mut TestReplica, entries: &[LogEntry], own: &BTreeSet<u64>) {
     for entry in entries {
         assert_eq!(entry.index, replica.state.index() + 1, "a gap in the applied entries");
         let Some(outcome) = replica.state.apply(entry).unwrap() else { continue };
-        let request = outcome.request;
-        if request.replica == id && request.incarnation == incarnation {
-            done.push(request.sequence);
-            if let Some(answer) = outcome.response {
-                replica.responses.entry(request.sequence).or_insert(answer.response);
-            }
+        if own.contains(&entry.index)
+            && let Some(answer) = outcome.response
+        {
+            replica.responses.insert(outcome.request.sequence, answer.response);
         }
     }
-    replica.inbox.push_back(Input::ProposalsApplied { sequences: done });
     replica.inbox.push_back(Input::Applied { index: replica.state.index() });
 }
 
 impl TestGroup {
     /// Proposes a membership command at `id`; returns the sequence number.
     pub(super) fn propose_membership(&mut self, id: ReplicaId, command: MembershipCommand) -> u64 {
-        let incarnation = self.disks[&id].incarnation;
         let replica = self.replicas.get_mut(&id).unwrap();
         replica.sequence += 1;
         let sequence = replica.sequence;
         let record = replica.core.record();
         let founders =
             if record.revision == 0 { record.initial_voters.clone() } else { Vec::new() };
-        let request = RequestId { replica: id, incarnation, sequence };
         let encoded = MembershipRequest { initial_voters: founders, command }.encode();
-        let data = Envelope::with_membership_request(request, 1, encoded).write();
-        replica.inbox.push_back(Input::Propose(vec![Proposal {
-            sequence,
-            data,
-            grows_state: false,
-        }]));
+        let payload = Payload::MembershipRequest(encoded);
+        let proposal = Proposal { sequence, lowest_pending: 1, payload, grows_state: false };
+        replica.inbox.push_back(Input::Propose(vec![proposal]));
         sequence
     }
 

@@ -17,6 +17,7 @@ use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
 use crate::directory::DirectoryView;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{LogTime, State, limits, owner, rejection};
 
 impl ReplicatedCommand for ChangeScimResource {
@@ -24,6 +25,8 @@ impl ReplicatedCommand for ChangeScimResource {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// The command must work when a disk is nearly full, because providers do not repeat a refused
     /// deactivation. The SCIM tables have size limits of their own.
     const GROWS_STATE: bool = false;

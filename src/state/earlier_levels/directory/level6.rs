@@ -11,6 +11,7 @@ use crate::directory::{AccountHandler, DirectoryView};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::held_addresses;
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner, rejection};
 
 impl DirectoryView<'_> {
@@ -36,6 +37,8 @@ impl ReplicatedCommand for AddReportedUsers {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// Leavers must be removed when a disk is nearly full, and the accounts have a limit of their own.
     const GROWS_STATE: bool = false;
 

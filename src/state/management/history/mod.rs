@@ -5,10 +5,11 @@
 //! history began. For a cluster's roles and groups, the present is its access report. All other facts are
 //! *observed* by the leader, and the scope keeps the set of those that hold.
 
+pub(crate) mod blocks;
 pub mod facts;
 mod scope;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use imbl::OrdMap;
@@ -21,7 +22,9 @@ pub use self::scope::ScopeHistory;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
-use crate::level::Feature;
+use crate::fleet::Fleet;
+use crate::level::{AppliedEntry, Feature};
+use crate::rpcs::Rpc;
 use crate::{LogTime, State, limits, owner};
 
 /// The scope of Muster itself. No cluster has this ID.
@@ -29,12 +32,12 @@ pub const OWN_SCOPE: &str = "";
 /// The leader writes at least this often, so that a longer pause shows an outage of Muster.
 pub const RECORD_INTERVAL_MAX: Duration = Duration::from_mins(25);
 /// Agents read their clusters only once in this time, so a shorter outage hides nothing.
-const PAUSE_MAX: Duration = Duration::from_hours(1);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, Default)]
 pub struct AccessHistory {
     state: AccessHistoryState,
-    scopes: OrdMap<String, ScopeHistory>,
+    pub(crate) scopes: OrdMap<String, ScopeHistory>,
 }
 
 impl AccessHistory {
@@ -84,9 +87,10 @@ impl AccessHistory {
         cluster: &str,
         old: Option<AccessFacts>,
         new: &AccessFacts,
-        now: LogTime,
+        entry: AppliedEntry,
     ) {
-        let share = self.share_of(cluster);
+        let now = entry.time;
+        let share = self.share_at_level_13(cluster);
         let Some(scope) = self.scope_mut(cluster) else { return };
         // The first report is the present, and needs no copy.
         if old.is_none() && scope.reported_from == LogTime::NEVER {
@@ -99,7 +103,11 @@ impl AccessHistory {
         let new: BTreeSet<AccessFact> = facts::of_report(new).collect();
         old.difference(&new).for_each(|fact| scope.push(fact.clone(), false, now));
         new.difference(&old).for_each(|fact| scope.push(fact.clone(), true, now));
-        scope.trim(share, LogTime::NEVER);
+        if entry.has(Feature::UncompressedHistory) {
+            self.trim_to_limits();
+        } else {
+            scope.trim_at_level_13(share, LogTime::NEVER);
+        }
     }
 
     fn scope_mut(&mut self, id: &str) -> Option<&mut ScopeHistory> {
@@ -107,11 +115,43 @@ impl AccessHistory {
         Some(self.scopes.entry(id.to_owned()).or_insert_with(|| ScopeHistory::new(started)))
     }
 
-    fn share_of(&self, scope: &str) -> usize {
-        if scope == OWN_SCOPE {
-            return limits::OWN_HISTORY_BYTES_MAX;
+    fn delete_expired(&mut self, expired: LogTime, fleet: &Fleet) {
+        for (id, scope) in &self.scopes.clone() {
+            if scope.has_only_expired(expired) && fleet.get(id).is_none() && id != OWN_SCOPE {
+                self.scopes.remove(id);
+            } else if scope.has_expired(expired)
+                && let Some(scope) = self.scopes.get_mut(id)
+            {
+                while scope.has_expired(expired) {
+                    scope.delete_oldest();
+                }
+            }
         }
-        (limits::HISTORIES_BYTES_MAX / self.scopes.len().max(1)).min(limits::HISTORY_BYTES_MAX)
+    }
+
+    fn trim_to_limits(&mut self) {
+        self.trim_largest(|id| id == OWN_SCOPE, limits::OWN_HISTORY_BYTES_MAX);
+        self.trim_largest(|id| id != OWN_SCOPE, limits::HISTORIES_BYTES_MAX);
+    }
+
+    /// The largest history loses its oldest block first, so a busy cluster costs quiet ones nothing.
+    fn trim_largest(&mut self, is_selected: impl Fn(&str) -> bool, bytes_max: usize) {
+        let selected = self.scopes.iter().filter(|(id, _)| is_selected(id));
+        let mut total: usize = selected.clone().map(|(_, scope)| scope.block_bytes()).sum();
+        if total <= bytes_max {
+            return;
+        }
+
+        let mut sizes: BinaryHeap<(usize, String)> =
+            selected.map(|(id, scope)| (scope.block_bytes(), id.clone())).collect();
+        while total > bytes_max
+            && let Some((bytes, id)) = sizes.pop()
+            && let Some(scope) = self.scopes.get_mut(&id)
+        {
+            scope.delete_oldest();
+            total -= bytes - scope.block_bytes();
+            sizes.push((scope.block_bytes(), id));
+        }
     }
 
     pub(super) fn record(&self) -> Option<AccessHistoryState> {
@@ -145,6 +185,8 @@ impl ReplicatedCommand for RecordAccessFacts {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     /// The history is bounded, and must not have holes because a disk is nearly full.
     const GROWS_STATE: bool = false;
 
@@ -154,7 +196,8 @@ impl ReplicatedCommand for RecordAccessFacts {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
         state.require(Feature::AccessHistory)?;
-        let now = state.time;
+        let entry = state.entry();
+        let now = entry.time;
         let expired = now - Duration::from_secs(state.audit.retention().seconds);
         let history = &mut state.management.history;
 
@@ -170,16 +213,46 @@ impl ReplicatedCommand for RecordAccessFacts {
         }
 
         history.state.unrecorded.retain(|it| it.until() >= expired);
-        for (id, scope) in &history.scopes.clone() {
-            let share = history.share_of(id);
-            if scope.has_only_expired(expired) && state.fleet.get(id).is_none() && id != OWN_SCOPE {
-                history.scopes.remove(id);
-            } else if scope.has_excess(share, expired)
-                && let Some(scope) = history.scopes.get_mut(id)
-            {
-                scope.trim(share, expired);
+        if !entry.has(Feature::UncompressedHistory) {
+            history.trim_at_level_13(expired, &state.fleet);
+            return Ok(());
+        }
+        history.delete_expired(expired, &state.fleet);
+        history.trim_to_limits();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history(sizes: &[(&str, u64)]) -> AccessHistory {
+        let mut history = AccessHistory::default();
+        history.state.set_started(LogTime::from_seconds(1));
+        for &(id, changes) in sizes {
+            let scope = history.scope_mut(id).unwrap();
+            for number in 0..changes {
+                let fact =
+                    AccessFact { principal: format!("user:{number:04}"), ..AccessFact::default() };
+                scope.push(fact, true, LogTime::from_seconds(1_000 + number));
             }
         }
-        Ok(())
+        history
+    }
+
+    #[test]
+    fn only_the_largest_histories_are_trimmed_and_only_above_the_limit() {
+        let mut history = history(&[("busy", 640), ("medium", 320), ("quiet", 64), ("deleted", 1)]);
+        let block = history.get("quiet").unwrap().block_bytes();
+        let mut changes_within = |blocks: usize| {
+            history.trim_largest(|_| true, blocks * block);
+            ["busy", "medium", "quiet", "deleted"]
+                .map(|id| history.get(id).unwrap().changes().count())
+        };
+        assert_eq!(changes_within(16), [640, 320, 64, 1]);
+        assert_eq!(changes_within(12), [384, 320, 64, 1]);
+        assert_eq!(changes_within(5), [128, 128, 64, 1]);
+        assert_eq!(history.get("busy").unwrap().complete_from, LogTime::from_seconds(1_511));
     }
 }

@@ -3,17 +3,13 @@
 use std::sync::Arc;
 
 use imbl::{OrdSet, Vector};
-use muster_log::{
-    AccessChange, AccessChangeBlock, AccessChanges, AccessFact, AccessHistoryPart, ObservedFacts,
-};
-use prost::Message as _;
+use muster_log::{AccessChange, AccessChangeBlock, AccessFact, AccessHistoryPart, ObservedFacts};
 
+use super::blocks::{pack, uncompressed_size, unpack};
 use crate::LogTime;
 
 /// Larger blocks compress better, but each scope has up to this many changes uncompressed.
 const BLOCK_CHANGES: usize = 64;
-/// More than the longest changes of a block need.
-const BLOCK_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub struct ScopeHistory {
@@ -25,7 +21,10 @@ pub struct ScopeHistory {
     blocks: Vector<AccessChangeBlock>,
     /// Shared, because a vector of `imbl` would have room for 64 changes even if it had one.
     newest: Arc<Vec<AccessChange>>,
+    /// The size of the blocks before their compression.
     block_bytes: usize,
+    /// Only feature level 13 may use it, because it depends on the compressor.
+    compressed_bytes: usize,
 }
 
 impl ScopeHistory {
@@ -60,15 +59,14 @@ impl ScopeHistory {
         let newest = Arc::make_mut(&mut self.newest);
         newest.push(AccessChange { time_us: now.as_micros(), begins, fact: Some(fact) });
         if newest.len() >= BLOCK_CHANGES {
-            let encoded = AccessChanges { changes: std::mem::take(newest) }.encode_to_vec();
-            let compressed =
-                lz4_flex::block::compress_prepend_size(&encoded).into_boxed_slice().into();
-            self.add_block(AccessChangeBlock { compressed, last_us: now.as_micros() });
+            let block = pack(std::mem::take(newest));
+            self.add_block(block);
         }
     }
 
     fn add_block(&mut self, block: AccessChangeBlock) {
-        self.block_bytes += block.compressed.len();
+        self.block_bytes += uncompressed_size(&block);
+        self.compressed_bytes += block.compressed.len();
         self.blocks.push_back(block);
     }
 
@@ -79,11 +77,19 @@ impl ScopeHistory {
             .or_else(|| self.newest.first().map(AccessChange::time))
     }
 
-    pub(super) fn has_excess(&self, bytes_max: usize, expired: LogTime) -> bool {
-        self.block_bytes > bytes_max || self.oldest_end().is_some_and(|end| end < expired)
+    pub(crate) fn block_bytes(&self) -> usize {
+        self.block_bytes
     }
 
-    pub(super) fn has_only_expired(&self, expired: LogTime) -> bool {
+    pub(crate) fn compressed_bytes(&self) -> usize {
+        self.compressed_bytes
+    }
+
+    pub(crate) fn has_expired(&self, expired: LogTime) -> bool {
+        self.oldest_end().is_some_and(|end| end < expired)
+    }
+
+    pub(crate) fn has_only_expired(&self, expired: LogTime) -> bool {
         let last = self
             .newest
             .last()
@@ -92,15 +98,16 @@ impl ScopeHistory {
         self.observed.is_empty() && last.is_none_or(|last| last < expired)
     }
 
-    pub(super) fn trim(&mut self, bytes_max: usize, expired: LogTime) {
-        while self.has_excess(bytes_max, expired)
-            && let Some(end) = self.oldest_end()
-        {
-            self.complete_from = end;
-            match self.blocks.pop_front() {
-                Some(block) => self.block_bytes -= block.compressed.len(),
-                None => drop(Arc::make_mut(&mut self.newest).remove(0)),
+    /// Deletes the oldest block, or the oldest change if there is no block.
+    pub(crate) fn delete_oldest(&mut self) {
+        let Some(end) = self.oldest_end() else { return };
+        self.complete_from = end;
+        match self.blocks.pop_front() {
+            Some(block) => {
+                self.block_bytes -= uncompressed_size(&block);
+                self.compressed_bytes -= block.compressed.len();
             }
+            None => drop(Arc::make_mut(&mut self.newest).remove(0)),
         }
     }
 
@@ -137,13 +144,4 @@ impl ScopeHistory {
             });
         }
     }
-}
-
-/// A snapshot has checksums, so a block is never damaged.
-fn unpack(block: &AccessChangeBlock) -> Vec<AccessChange> {
-    let (size, compressed) =
-        lz4_flex::block::uncompressed_size(&block.compressed).unwrap_or_default();
-    let encoded =
-        lz4_flex::block::decompress(compressed, size.min(BLOCK_BYTES_MAX)).unwrap_or_default();
-    AccessChanges::decode(encoded.as_slice()).unwrap_or_default().changes
 }

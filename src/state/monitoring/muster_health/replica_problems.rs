@@ -9,6 +9,7 @@ use crate::command::ReplicatedCommand;
 use crate::events::{Closure, Details, Event};
 use crate::incidents::{closure, resolution};
 use crate::level::Feature;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner, rejection};
 
 const KIND: IncidentKind = IncidentKind::ReplicaProblem;
@@ -18,6 +19,8 @@ impl ReplicatedCommand for RecordProblems {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -11,6 +11,7 @@ use crate::events::Event;
 use crate::incidents::resolution;
 use crate::level::Feature;
 use crate::monitoring::Monitor;
+use crate::rpcs::Rpc;
 use crate::{State, limits, owner, rejection};
 
 /// The events of [`RecordServerEvent`].
@@ -27,6 +28,8 @@ impl ReplicatedCommand for RecordServerEvent {
     type Reply = ();
 
     const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

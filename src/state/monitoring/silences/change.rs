@@ -24,6 +24,7 @@ use crate::level::Feature;
 use crate::monitoring::Monitor;
 use crate::names::NoteRule;
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::selector::Selector;
 use crate::texts::sanitized;
 use crate::{LogTime, State, limits, owner};
@@ -33,6 +34,14 @@ impl ReplicatedCommand for ChangeSilences {
     type Reply = ();
 
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
+    /// A batch uses this command only to end silences.
+    const RPC: Option<Rpc> = Some(rpcs::FLEET_END_SILENCE);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
+
+    fn grows_state(&self) -> bool {
+        self.changes.iter().any(|change| change.old.is_none())
+    }
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let Some(SilenceChange { old, new }) = self.changes.last() else {

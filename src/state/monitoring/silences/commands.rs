@@ -15,6 +15,7 @@ use crate::level::AppliedEntry;
 use crate::level::Feature;
 use crate::names::{NoteRule, check_visible};
 use crate::rejection::{self, invalid};
+use crate::rpcs::{self, Rpc};
 use crate::selector::Selector;
 use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, owner, versions};
@@ -129,6 +130,9 @@ impl ReplicatedCommand for StartMaintenance {
     type Reply = ();
 
     const ACCESS: AccessRule = INCIDENT_RESPONSE;
+    const RPC: Option<Rpc> = Some(rpcs::FLEET_START_MAINTENANCE);
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let silence = self.window.clone().unwrap_or_default();
@@ -182,6 +186,8 @@ impl ReplicatedCommand for EndMaintenance {
     type Reply = ();
 
     const ACCESS: AccessRule = StartMaintenance::ACCESS;
+    const RPC: Option<Rpc> = Some(rpcs::FLEET_END_MAINTENANCE);
+    const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -1,6 +1,8 @@
 //! Several changes in one log entry.
 
-use muster_log::{ApplyChanges, Command};
+use muster_log::command::Kind;
+use muster_log::{ApplyChanges, Command, ModifyRoleBinding};
+use muster_state::command::{grows_state, setting_may_own};
 use muster_state::level;
 
 use super::{World, command, format_reply};
@@ -43,16 +45,16 @@ fn all_steps_take_effect_or_none() {
 }
 
 #[test]
-fn the_previous_level_has_no_such_entry() {
-    let mut world = World::at_level(level::FLOOR);
+fn level_12_has_no_such_entry() {
+    let mut world = World::at_level(12);
     let version = world.replica.state.configuration_version();
     let (reply, policies) = apply(&mut world, &[NEW], "root", &version);
     assert!(reply.starts_with("rejected") && policies.is_empty(), "{reply}");
 }
 
 #[test]
-fn withdrawals_and_the_history_need_the_newest_level() {
-    for (level, outcome) in [(level::FLOOR, "rejected"), (level::NEWEST, "done")] {
+fn withdrawals_and_the_history_need_level_13() {
+    for (level, outcome) in [(12, "rejected"), (level::NEWEST, "done")] {
         let mut world = World::at_level(level);
         world.run_line("enroll lab agent=a secret=s as=root");
         for line in
@@ -63,4 +65,26 @@ fn withdrawals_and_the_history_need_the_newest_level() {
         assert!(world.run_line("withdraw user:ann as=member").starts_with("rejected"));
         assert_eq!(world.sync("lab").withdrawals.len(), usize::from(level == level::NEWEST));
     }
+}
+
+#[test]
+fn a_batch_has_the_properties_of_its_steps() {
+    let properties = |steps: Vec<Kind>| {
+        let steps =
+            steps.into_iter().map(|kind| Command { kind: Some(kind), ..Command::default() });
+        let batch = ApplyChanges { steps: steps.collect(), ..ApplyChanges::default() }.into();
+        (grows_state(&batch), setting_may_own(&batch))
+    };
+    let kind = |line| command(line).kind.unwrap();
+    let roles = |roles: &[&str]| {
+        let roles = roles.iter().map(|role| (*role).to_owned()).collect();
+        Kind::from(ModifyRoleBinding { roles, ..ModifyRoleBinding::default() })
+    };
+
+    assert_eq!(properties(vec![kind("policy-remove old")]), (false, false));
+    assert_eq!(properties(vec![kind("policy-remove old"), kind(NEW)]), (true, false));
+    assert_eq!(properties(vec![kind("policy-remove old"), roles(&[])]), (false, true));
+    assert_eq!(properties(vec![roles(&["onCall"])]), (true, true));
+    let release = vec![kind(NEW), kind("withdraw user:ann to=user:bob"), roles(&["onCall"])];
+    assert_eq!(properties(release), (false, true));
 }

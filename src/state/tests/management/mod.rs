@@ -7,6 +7,7 @@ mod changes;
 mod commands;
 mod delivery;
 mod enrollment;
+mod history;
 mod locks;
 mod own_row;
 mod policy_ends;

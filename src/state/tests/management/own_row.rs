@@ -139,7 +139,7 @@ fn no_request_of_a_cluster_changes_the_rest_of_the_state() {
 fn no_report_starts_a_quarantine_or_holds_back_another_cluster_before_the_finalization() {
     for seed in 0..10 {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut world = fleet(level::FLOOR);
+        let mut world = fleet(12);
         for _ in 0..12 {
             report_as_lab(&mut world, &mut rng);
         }

@@ -35,14 +35,6 @@ impl Section for Maintenance {
         Maintenance::of(stored)
     }
 
-    /// Exports of 0.12.0 have an empty selector, which is harmless while the entry changes nothing.
-    /// Delete this in 0.14.0.
-    fn is_export_of(&self, stored: &MaintenanceWindow) -> bool {
-        let exported = Maintenance::of(stored);
-        let of_0_12 = Maintenance { all: false, selector: Some(String::new()), ..exported.clone() };
-        *self == exported || (exported.all && *self == of_0_12)
-    }
-
     fn plan(
         &self,
         context: &mut Context<'_, '_>,

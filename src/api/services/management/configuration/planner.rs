@@ -10,7 +10,6 @@ use muster_proto::v1::{
     EntryChange, EntryRemark, WarningKind,
 };
 use muster_replica::CallError;
-use muster_state::level::Feature;
 use muster_state::rpcs::{ACCESS_READ, FLEET_READ};
 use muster_views::configuration::{
     Client, Cluster, Connector, EntryProblem, Kind, Maintenance, Policy, Receiver, RoleBinding,
@@ -125,19 +124,12 @@ impl<'a, 'run> Planner<'a, 'run> {
         }
         let stored = K::list(self.run, self.identity, Some(&entries))?;
 
-        // Deletions make room below the limits. But if others can see the state between two steps, a
-        // replacement must exist first.
-        let is_atomic = self.run.before.has(Feature::AtomicChanges);
-        if is_atomic {
-            self.plan_undeclared(&entries, &stored)?;
-        }
+        // Deletions come first, because they make room below the limits.
+        self.plan_undeclared(&entries, &stored)?;
         for (name, entry) in self.run.search.scan(entries.iter()) {
             self.plan_entry(name, entry, stored.get(name))?;
         }
-        if !is_atomic {
-            self.plan_undeclared(&entries, &stored)?;
-        }
-        if is_atomic && !K::STORES_DECLARATION && self.run.check_access(K::CHANGE).is_ok() {
+        if !K::STORES_DECLARATION && self.run.check_access(K::CHANGE).is_ok() {
             self.plan_declarations(&entries, &stored);
         }
         Ok(Some(entries))
@@ -196,7 +188,7 @@ impl<'a, 'run> Planner<'a, 'run> {
         entry: &K,
         stored: Option<&K::Stored>,
     ) -> Result<(), Status> {
-        if stored.is_some_and(|stored| entry.is_export_of(stored)) {
+        if stored.is_some_and(|stored| K::exported(stored) == *entry) {
             self.planned.plan.unchanged += 1;
             return Ok(());
         }
@@ -323,7 +315,7 @@ impl<'a, 'run> Planner<'a, 'run> {
         effects.effects.extend(guards::effects(self.identity.server, run));
 
         planned.command.steps = write::steps(run);
-        plan.refusals.extend(write::obstacle(run, &planned.command));
+        plan.refusals.extend(write::obstacle(&planned.command));
         match write::authorize(run, &planned.command.steps) {
             Err(status) if status.code() == Code::PermissionDenied && may_preview => {
                 self.is_preview = true;

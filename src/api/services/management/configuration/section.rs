@@ -34,11 +34,6 @@ pub(super) trait Section: Kind {
     /// The entry that changes nothing. It has no secrets.
     fn exported(stored: &Self::Stored) -> Self;
 
-    /// Whether the entry is spelled as an export of the stored one.
-    fn is_export_of(&self, stored: &Self::Stored) -> bool {
-        Self::exported(stored) == *self
-    }
-
     /// If not, neither an export nor `--prune` sees it.
     fn is_declarable(_stored: &Self::Stored) -> bool {
         true

@@ -14,7 +14,6 @@ use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::user_name::{UserName, check_user};
 use muster_state::identity::accounts::AccountRef;
-use muster_state::level::Feature;
 use muster_views::shell::quote;
 use tonic::Status;
 
@@ -64,16 +63,12 @@ pub(super) fn plan(view: &View<'_>, request: &WithdrawRolesRequest) -> Result<Pl
              else, run muster user unlock"
         ));
     }
-    // Delete the condition in 0.14.0.
-    if has_roles || state.has(Feature::RoleWithdrawals) {
-        let withdrawal = RoleWithdrawal {
-            principal: user.clone(),
-            successor: successor.clone(),
-            ..RoleWithdrawal::default()
-        };
-        plan.steps
-            .push(WithdrawRoles { clusters: Vec::new(), withdrawal: Some(withdrawal) }.into());
-    }
+    let withdrawal = RoleWithdrawal {
+        principal: user.clone(),
+        successor: successor.clone(),
+        ..RoleWithdrawal::default()
+    };
+    plan.steps.push(WithdrawRoles { clusters: Vec::new(), withdrawal: Some(withdrawal) }.into());
     // The caller may need these roles for the other steps.
     plan.steps.extend(at_muster);
 

@@ -11,11 +11,9 @@ use std::time::Duration;
 
 use muster_log::{AccessChange, AccessFact, AccessFactKind as Kind};
 use muster_proto::v1::{AccessGapKind, ClusterFilter, ListAccessRequest};
-use muster_replica::CallError;
 use muster_state::LogTime;
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
-use muster_state::level::Feature;
 use muster_state::management::access_reports::AccessReport;
 use muster_state::management::history::{AccessHistory, OWN_SCOPE, ScopeHistory, facts};
 use muster_system::saturating_cast;
@@ -79,7 +77,6 @@ pub(super) fn list<'a>(
     page: &mut Page,
 ) -> Result<bool, Status> {
     let Question { view, filter, start, .. } = question;
-    view.state.require(Feature::AccessHistory).map_err(CallError::Rejected)?;
     let history = view.state.management().history();
     let Some(own_history) = history.get(OWN_SCOPE).or(history.started().and(Some(&*EMPTY))) else {
         return Err(Status::unavailable("the history of access is just starting"));
