@@ -42,6 +42,7 @@ pub mod monitor;
 pub mod notifier;
 mod owners;
 mod proposer;
+mod returned_roles;
 pub mod session;
 
 use std::time::Duration;

@@ -4,28 +4,32 @@
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
-//! writing of renewals, and the search for problems of the fleet; on the leader, the end of policies
-//! and the history of access.
+//! writing of renewals, and the search for problems of the fleet; on the leader, the end of policies,
+//! the history of access, and the roles of released addresses.
 //!
 //! After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
 //! the renewal of an unchanged report, so the renewals of a whole second join one batch.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
 use muster_base::runtime::supervisor;
+use muster_log::command::Kind;
 use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
 use super::own_call;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+use crate::returned_roles::{self, SearchedReports};
 
 /// How long a [`Renewal`] waits for others.
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +37,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
 /// What changes at Muster and back within this time is only in the audit log.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
+const RETURNED_ROLES_INTERVAL: Duration = Duration::from_secs(2);
 const FLEET_PROBLEMS_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
@@ -48,9 +53,13 @@ pub struct ManagementActor {
     /// The renewals of the current interval, by the ID of their cluster.
     renewals: BTreeMap<String, SyncRecord>,
     is_writing: bool,
+    searched_reports: Arc<Mutex<SearchedReports>>,
 }
 
 accept_commands!(ManagementActor, muster_state::owner::Management);
+
+/// The command with which a login gives an address to its next owner.
+pub struct HandOverAddress(pub Kind);
 
 /// Stores the report of an agent.
 pub struct Report(pub SyncRecord);
@@ -81,6 +90,10 @@ struct FindFleetProblems;
 #[rtype(result = "()")]
 struct RecordHistory;
 
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct WithdrawReturnedRoles;
+
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
         ManagementActor {
@@ -88,6 +101,7 @@ impl ManagementActor {
             waiting: VecDeque::new(),
             renewals: BTreeMap::new(),
             is_writing: false,
+            searched_reports: Arc::default(),
         }
     }
 
@@ -138,6 +152,13 @@ impl ReplicaActor for ManagementActor {
             context,
         );
         self.server.management.every(
+            RETURNED_ROLES_INTERVAL,
+            On::Leader,
+            WithdrawReturnedRoles,
+            self.server,
+            context,
+        );
+        self.server.management.every(
             FLEET_PROBLEMS_INTERVAL,
             On::AllReplicas,
             FindFleetProblems,
@@ -176,6 +197,23 @@ impl Handler<Request<Report>> for ManagementActor {
         self.waiting.push_back((request.message.0, Some(sender)));
         self.write(context);
         Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
+    }
+}
+
+impl Handler<Request<HandOverAddress>> for ManagementActor {
+    type Result = Reply;
+
+    fn handle(&mut self, request: Request<HandOverAddress>, _: &mut Self::Context) -> Reply {
+        let proposer = self.server.proposer();
+        Box::pin(async move { proposer.propose(request.call, request.message.0).await.map(drop) })
+    }
+}
+
+impl Handler<WithdrawReturnedRoles> for ManagementActor {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: WithdrawReturnedRoles, _: &mut Self::Context) -> Self::Result {
+        Box::pin(returned_roles::withdraw(self.server, Arc::clone(&self.searched_reports)))
     }
 }
 

@@ -91,6 +91,10 @@ impl DryRun<'_> {
         self.of_files = Some(Vec::new());
     }
 
+    pub(crate) fn is_of_files(&self) -> bool {
+        self.of_files.is_some()
+    }
+
     pub(crate) fn executed(&self) -> &[Kind] {
         self.of_files.as_deref().unwrap_or_default()
     }
@@ -179,6 +183,6 @@ impl DryRun<'_> {
         if ended.is_empty() || remaining.contains("clusterAdmin") {
             return None;
         }
-        Some(Effect { roles: ended, ..named(EffectKind::OwnRolesEnd, caller) })
+        Some(Effect { roles: ended, needs_consent: true, ..named(EffectKind::OwnRolesEnd, caller) })
     }
 }

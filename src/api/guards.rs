@@ -12,6 +12,7 @@ use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
 use muster_state::auth::user_name::UserName;
+use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 
 use crate::dry_run::DryRun;
@@ -66,7 +67,31 @@ pub(crate) fn effects(server: &ServerContext, run: &DryRun<'_>) -> Vec<Effect> {
         }
     }
     effects.extend(last_administrator(server, before, after));
+    for effect in &mut effects {
+        effect.needs_consent = true;
+    }
     effects
+}
+
+/// The accounts with which somebody can sign in as an administrator.
+pub(crate) fn administrator_accounts(state: &State) -> impl Iterator<Item = &Account> {
+    let holders = human_administrators(state);
+    state.identity().sign_ins().accounts.iter().filter(move |account| {
+        let Some(address) = current_address(account) else { return false };
+        is_among(&address.email, &account.groups, &holders)
+            && state.next_login_of(account).is_some()
+    })
+}
+
+pub(crate) fn is_administrator(state: &State, email: &str, groups: &[String]) -> bool {
+    is_among(email, groups, &human_administrators(state))
+}
+
+pub(crate) fn is_last_administrator(state: &State, user: &str) -> bool {
+    let person = state.people().find_person(user).unwrap_or_default();
+    let mut accounts = administrator_accounts(state).peekable();
+    accounts.peek().is_some()
+        && accounts.all(|account| person.has_account(AccountRef::of_row(account)))
 }
 
 /// The deleted connector at which the caller has all its accounts.

@@ -2,6 +2,7 @@
 //! one of the `services`, which reads the state or sends a message to an actor.
 
 mod caller;
+mod connector_trial;
 mod coverage;
 mod declarations;
 mod doctor;
@@ -29,6 +30,7 @@ pub use finalization::finalize_when_due;
 pub use restart_lease::wait_for_turn_to_stop;
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;
+pub use services::management::review::list_access;
 pub use services::replica::{DiagnosticsSource, report};
 pub use transport::accept::Listener;
 pub use transport::http::Versions;

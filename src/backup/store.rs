@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use muster_cluster::offline::OfflineError;
 use muster_cluster::snapshot::{SnapshotError, SnapshotMeta};
@@ -20,12 +20,11 @@ use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 
 use super::cloud::errors;
-use super::cloud::transport::Progress;
 use super::destination::Destination;
 use super::disaster_recovery::{self, CheckedSnapshot, RecoveryError, RestorableSnapshot};
 use super::encryption::{BackupKeys, CipherError, Stream};
 use super::name::BackupName;
-use super::transfer::{self, Upload, blocking};
+use super::transfer::{self, Progress, Upload, blocking};
 
 /// A file with a backup's name and this ending marks that backup. Backups may be immutable.
 const DAMAGE_MARK: &str = ".damaged";
@@ -38,6 +37,9 @@ pub enum BackupError {
     /// The folder or the bucket failed.
     #[error("{0}")]
     Store(String),
+    /// The folder or the bucket has no room.
+    #[error("{0}")]
+    Full(String),
     #[error("cannot {doing}: {source}")]
     Io { doing: &'static str, source: io::Error },
     #[error(transparent)]
@@ -206,17 +208,26 @@ impl BackupStore {
         bytes: u64,
     ) -> Result<Option<u64>, BackupError> {
         let Destination::Folder(folder) = self.destination.clone() else {
+            // An upload in parts has no condition. If two leaders race, both have written a whole backup.
+            let listed = self.objects.list_with_delimiter(None).await?.objects;
+            if listed.iter().any(|object| object.location.as_ref() == name) {
+                return Ok(None);
+            }
             let upload = Upload {
                 objects: &*self.objects,
                 location: name.into(),
                 progress: &self.progress,
                 expected_bytes: bytes,
             };
-            return upload.run(content).await;
+            return upload.run(content).await.map(Some);
         };
         let create = move || {
-            transfer::create_file(&folder, &name, content)
-                .map_err(BackupError::io("write the backup"))
+            transfer::create_file(&folder, &name, content).map_err(|error| match error.kind() {
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                    BackupError::Full(format!("cannot write the backup: {error}"))
+                }
+                _ => BackupError::io("write the backup")(error),
+            })
         };
         let stored = blocking(create).await?;
         self.progress.report(saturating_cast(bytes), bytes);
@@ -276,6 +287,17 @@ impl BackupStore {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the unfinished files in a folder that have not grown since the time `before`. In a bucket, a
+    /// lifecycle rule does that.
+    pub async fn delete_drafts(&self, before: Timestamp) -> Result<(), BackupError> {
+        let Destination::Folder(folder) = self.destination.clone() else { return Ok(()) };
+        let before = UNIX_EPOCH + Duration::from_micros(before.0);
+        blocking(move || {
+            transfer::delete_drafts(&folder, before).map_err(BackupError::io("delete a draft"))
+        })
+        .await
     }
 
     /// Lists will show the damage, and no restore will choose the backup by itself.
@@ -345,6 +367,24 @@ mod tests {
         let content = fs::read(folder.path().join(name.to_string())).unwrap();
         assert_eq!(content, [winners[0]; 1000]);
         assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn only_abandoned_drafts_are_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, is_old) in
+            [(".muster-abc123", true), (".muster-new123", false), (".muster-share", true)]
+        {
+            let file = fs::File::create(folder.path().join(name)).unwrap();
+            if is_old {
+                file.set_modified(UNIX_EPOCH).unwrap();
+            }
+        }
+        let store = BackupStore::open(&Destination::Folder(folder.path().into())).unwrap();
+        store.delete_drafts(Timestamp(1_000_000)).await.unwrap();
+        let left: BTreeSet<_> =
+            folder.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+        assert_eq!(Vec::from_iter(left), [".muster-new123", ".muster-share"]);
     }
 
     #[tokio::test]

@@ -1,8 +1,11 @@
 //! Moves one file to or from a destination, with only a small part of it in memory.
 
-use std::fs::File;
+use std::fmt;
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::TryStreamExt as _;
@@ -10,21 +13,39 @@ use futures::stream::BoxStream;
 use muster_system::saturating_cast;
 use object_store::path::Path as ObjectPath;
 use object_store::{
-    GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt as _, PutMode,
-    PutOptions, PutPayload,
+    GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt as _, PutPayload,
 };
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 
 use super::cloud::errors;
-use super::cloud::transport::Progress;
 use super::encryption::Stream;
 use super::store::BackupError;
 
-/// A larger file is uploaded in parts of this size.
+/// A file is uploaded in parts of this size.
 const PART_BYTES: usize = 16 << 20;
 /// The progress of a transfer is noticed after each piece of this size.
 const PIECE_BYTES: usize = 256 << 10;
+
+const DRAFT_PREFIX: &str = ".muster-";
+/// The length of the random part that `tempfile` appends.
+const DRAFT_SUFFIX_CHARS: usize = 6;
+
+/// Receives the transferred and the total bytes.
+#[derive(Clone)]
+pub(super) struct Progress(pub(super) Arc<dyn Fn(u64, u64) + Send + Sync>);
+
+impl Progress {
+    pub(super) fn report(&self, done: usize, total: u64) {
+        self.0(saturating_cast::<u64>(done), total);
+    }
+}
+
+impl fmt::Debug for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Progress")
+    }
+}
 
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
@@ -39,7 +60,7 @@ pub(super) fn create_file(
     name: &str,
     mut content: Stream<'_>,
 ) -> io::Result<Option<u64>> {
-    let mut draft = tempfile::Builder::new().prefix(".muster-").tempfile_in(folder)?;
+    let mut draft = tempfile::Builder::new().prefix(DRAFT_PREFIX).tempfile_in(folder)?;
     let bytes = io::copy(
         &mut io::BufReader::with_capacity(PIECE_BYTES, &mut content),
         draft.as_file_mut(),
@@ -52,6 +73,21 @@ pub(super) fn create_file(
     }
 }
 
+/// Deletes the drafts of [`create_file`] that have not grown since the time `before`, because their writers were killed.
+pub(super) fn delete_drafts(folder: &Path, before: SystemTime) -> io::Result<()> {
+    for entry in folder.read_dir()? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let suffix = name.to_str().and_then(|name| name.strip_prefix(DRAFT_PREFIX));
+        if suffix.is_some_and(|it| it.len() == DRAFT_SUFFIX_CHARS)
+            && entry.metadata()?.modified()? < before
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) struct Upload<'a> {
     pub(super) objects: &'a dyn ObjectStore,
     pub(super) location: ObjectPath,
@@ -61,45 +97,24 @@ pub(super) struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    /// Creates the object, and returns its size. None if it exists already.
-    pub(super) async fn run(&self, content: Stream<'static>) -> Result<Option<u64>, BackupError> {
-        let (first, rest) = read_part(content).await?;
-        if first.content_length() < PART_BYTES {
-            return self.at_once(first).await;
-        }
-
-        // An upload in parts has no condition. If two leaders race, both have written a whole backup.
-        match self.objects.head(&self.location).await {
-            Ok(_) => return Ok(None),
-            Err(object_store::Error::NotFound { .. }) => (),
-            Err(error) => return Err(error.into()),
-        }
+    /// Creates the object, and returns its size. Small files go in parts too, so that a destination that
+    /// takes the first backup also takes the large ones.
+    pub(super) async fn run(&self, content: Stream<'static>) -> Result<u64, BackupError> {
         let mut upload =
             self.objects.put_multipart(&self.location).await.map_err(|it| refusal(&it))?;
-        let sent = self.in_parts(&mut *upload, first, rest).await;
+        let sent = self.in_parts(&mut *upload, content).await;
         if sent.is_err() {
             let _also_done_by_a_lifecycle_rule = upload.abort().await;
         }
-        sent.map(Some)
-    }
-
-    async fn at_once(&self, content: PutPayload) -> Result<Option<u64>, BackupError> {
-        let bytes = saturating_cast(content.content_length());
-        let mut options = PutOptions::from(PutMode::Create);
-        options.extensions.insert(self.progress.clone());
-        match self.objects.put_opts(&self.location, content, options).await {
-            Ok(_) => Ok(Some(bytes)),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(None),
-            Err(error) => Err(refusal(&error)),
-        }
+        sent
     }
 
     async fn in_parts(
         &self,
         upload: &mut dyn MultipartUpload,
-        mut part: PutPayload,
-        mut rest: Stream<'static>,
+        content: Stream<'static>,
     ) -> Result<u64, BackupError> {
+        let (mut part, mut rest) = read_part(content).await?;
         let mut sent = 0;
         while part.content_length() > 0 {
             sent += part.content_length();
@@ -113,7 +128,12 @@ impl Upload<'_> {
 }
 
 fn refusal(error: &object_store::Error) -> BackupError {
-    BackupError::Store(errors::explain_upload(error))
+    let explanation = errors::explain_upload(error);
+    if errors::is_full(&explanation) {
+        BackupError::Full(explanation)
+    } else {
+        BackupError::Store(explanation)
+    }
 }
 
 async fn read_part(

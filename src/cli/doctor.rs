@@ -13,7 +13,7 @@ use crate::output::{self, Exit, Failure};
 
 /// Check whether Muster is ready for production. Each finding has a remedy.
 ///
-/// The exit code is 7 if a finding is a warning or critical, and 8 if no replica responds.
+/// With `--verbose`, it also lists the checks that have passed. The exit code is 7 if a finding is a warning or critical, and 8 if no replica responds.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Leave out a check whose findings you accept, such as `tls` in a service mesh. Can be repeated.
@@ -48,7 +48,11 @@ impl Doctor {
         let mut findings = checks.iter().flat_map(|check| &check.findings);
         let is_ready = !findings.any(|finding| self.strict || is_problem(finding));
         self.remote.output.print(
-            || output::lines(checks.iter().flat_map(lines)),
+            || {
+                let shown =
+                    checks.iter().filter(|check| invocation.verbose || !check.findings.is_empty());
+                output::lines(shown.flat_map(lines))
+            },
             || {
                 let checks = checks.iter().map(check_json).collect();
                 ChecksJson { ready: is_ready, checks }

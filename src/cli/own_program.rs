@@ -10,7 +10,7 @@ use crate::output::Failure;
 /// Runs `muster serve` with the arguments of a check. Returns the causes if the check fails.
 pub(crate) fn configuration_errors(
     arguments: &[OsString],
-    variables: BTreeMap<&str, &str>,
+    variables: BTreeMap<&str, String>,
 ) -> Result<Option<Vec<String>>, Failure> {
     let failed = |error: io::Error| Failure::new("cannot check the settings").caused_by(&error);
     let mut server = Command::new(std::env::current_exe().map_err(failed)?);

@@ -8,6 +8,7 @@ mod search;
 mod section;
 mod tables;
 mod terminal;
+mod terms;
 
 use std::sync::OnceLock;
 

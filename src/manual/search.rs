@@ -1,31 +1,26 @@
 //! Finds the sections that contain the words of a query.
 
-use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use pulldown_cmark::{Event, TagEnd};
+use bm25::{Embedder, EmbedderBuilder, Scorer};
+use pulldown_cmark::{Event, Tag, TagEnd};
 
+use crate::terms::{Tokenizer, terms_of};
 use crate::{CHANGELOG_PAGE, Page, Section};
 
 /// Anybody can search without a login, so a query has a small cost. Further words are ignored.
-const WORDS_MAX: usize = 8;
+const WORDS_MAX: usize = 16;
 const HITS_MAX: usize = 20;
 const EXCERPT_WORDS: usize = 36;
-/// A word in a heading counts like this many in the text.
-const HEADING_WEIGHT: usize = 6;
-/// A long section must not win only by repeating a word.
-const REPETITIONS_MAX: usize = 4;
-/// These pages mention nearly every word, so the guides come before them.
-const SECONDARY_PAGES: [&str; 3] = ["reference/api.md", "reference/cli.md", CHANGELOG_PAGE];
-
-/// Nearly every section has these, so they would only favor long ones.
-#[rustfmt::skip]
-const COMMON_WORDS: [&str; 24] = [
-    "a", "an", "and", "are", "be", "can", "do", "does", "for", "has", "have", "how", "i", "in", "is", "it",
-    "my", "no", "not", "of", "on", "the", "to", "what",
-];
-/// At the edges of a word, these belong to the sentence. Others, such as `$` and `-`, may be part of a name.
-const PUNCTUATION: [char; 13] = ['"', '\'', '`', '“', '”', '.', ',', ':', ';', '?', '!', '(', ')'];
+/// A heading or a symptom counts like so many repetitions in the text.
+const HEADING_WEIGHT: usize = 4;
+/// The usual number of terms in a section.
+const SECTION_TERMS: f32 = 120.0;
+/// These pages mention nearly every word, so they come last.
+const LAST_PAGES: [&str; 3] = ["reference/api.md", "reference/cli.md", CHANGELOG_PAGE];
+/// Its first table leads from symptoms to runbooks.
+const SYMPTOMS_PAGE: &str = "runbooks.md";
 
 #[derive(Clone, Debug)]
 pub struct Hit {
@@ -40,43 +35,86 @@ struct Entry {
     section: Section,
     page_title: String,
     text: String,
-    lowercase_heading: String,
-    /// The words of a heading such as `MusterNoLeader` or `no_leader`, in lower case.
-    name_words: String,
-    lowercase_text: String,
+}
+
+struct Index {
+    entries: Vec<Entry>,
+    embedder: Embedder<u32, Tokenizer>,
+    /// By the positions of the entries.
+    scorer: Scorer<usize>,
 }
 
 /// The best hits first. Those are the `runbooks` with these headings, which the caller knows to answer
-/// the query, and then the sections that have the most of its words.
+/// the query, then a runbook that has the query as its name, and then the best matches.
 pub fn search(query: &str, runbooks: &[&str]) -> Vec<Hit> {
-    static ENTRIES: OnceLock<Vec<Entry>> = OnceLock::new();
-    let entries = ENTRIES.get_or_init(|| Page::all().flat_map(entries_of).collect());
+    static INDEX: OnceLock<Index> = OnceLock::new();
+    let Index { entries, embedder, scorer } = INDEX.get_or_init(Index::new);
 
-    let query = query.to_lowercase();
-    let stems = stems_of(&query);
-    let mut found: Vec<_> =
-        entries.iter().filter_map(|it| Some((it.rank(&stems, runbooks)?, it))).collect();
-    found.sort_by_key(|(rank, _)| Reverse(*rank));
+    let query = Vec::from_iter(query.split_whitespace().take(WORDS_MAX)).join(" ");
+    let terms = BTreeSet::from_iter(terms_of(&query));
+    let matches = scorer.matches(&embedder.embed(&query)).into_iter();
+    let mut scored: Vec<(&Entry, f32)> = matches
+        .filter_map(|it| entries.get(it.id).map(|entry| (entry, it.score * entry.weight())))
+        .collect();
+    scored.sort_by(|(one, score), (other, other_score)| {
+        other_score.total_cmp(score).then(one.place().cmp(&other.place()))
+    });
+    scored.sort_by_cached_key(|(entry, _)| {
+        (!entry.is_runbook_named(&query, &terms), LAST_PAGES.contains(&entry.section.page.path))
+    });
 
+    let known = runbooks.iter().filter_map(|heading| {
+        entries.iter().find(|it| it.section.page.has_runbooks() && it.section.heading == *heading)
+    });
+    let mut seen = BTreeSet::new();
+    let found = known
+        .chain(scored.into_iter().map(|(entry, _)| entry))
+        .filter(|entry| seen.insert(entry.place()));
     let hit = |entry: &'static Entry| Hit {
         section: &entry.section,
         page_title: &entry.page_title,
-        excerpt: entry.excerpt(&stems),
+        excerpt: entry.excerpt(&terms),
     };
-    found.into_iter().take(HITS_MAX).map(|(_, entry)| hit(entry)).collect()
+    found.take(HITS_MAX).map(hit).collect()
 }
 
-fn stems_of(query: &str) -> Vec<&str> {
-    let words = query.split_whitespace().map(|word| word.trim_matches(PUNCTUATION));
-    let words = words.map(|word| word.strip_suffix("'s").unwrap_or(word));
-    let telling = words.filter(|word| !word.is_empty() && !COMMON_WORDS.contains(word));
-    telling.take(WORDS_MAX).map(stem).collect()
+impl Index {
+    fn new() -> Index {
+        let entries: Vec<Entry> = Page::all().flat_map(entries_of).collect();
+        let symptoms = symptoms();
+        let embedder = EmbedderBuilder::<u32, Tokenizer>::with_avgdl(SECTION_TERMS).build();
+        let mut scorer = Scorer::new();
+        for (position, Entry { section, page_title, text }) in entries.iter().enumerate() {
+            let symptom = symptoms
+                .get(&format!("{}#{}", section.page.path, section.anchor))
+                .map_or("", String::as_str);
+            let names =
+                format!("{} {symptom} ", name_words(&section.heading)).repeat(HEADING_WEIGHT);
+            scorer.upsert(
+                &position,
+                embedder.embed(&format!("{names} {} {page_title} {text}", section.heading)),
+            );
+        }
+        Index { entries, embedder, scorer }
+    }
 }
 
-/// Lets `ports` find `port`, and `sizing` find `sizes`.
-fn stem(word: &str) -> &str {
-    let stems = ["ing", "ed", "s"].into_iter().filter_map(|ending| word.strip_suffix(ending));
-    stems.into_iter().find(|stem| stem.len() >= 3).unwrap_or(word)
+/// The rows of the table of symptoms, by the targets of their links.
+fn symptoms() -> BTreeMap<String, String> {
+    let mut symptoms = BTreeMap::<String, String>::new();
+    let mut row = None;
+    for (event, _) in Page::at(SYMPTOMS_PAGE).into_iter().flat_map(Page::events) {
+        match (event, &mut row) {
+            (Event::Start(Tag::TableRow), _) => row = Some(String::new()),
+            (Event::Text(part) | Event::Code(part), Some(row)) => row.extend([&part, " "]),
+            (Event::Start(Tag::Link { dest_url, .. }), Some(row)) => {
+                symptoms.entry(dest_url.to_string()).or_default().push_str(row);
+            }
+            (Event::End(TagEnd::Table), _) => break,
+            _ => {}
+        }
+    }
+    symptoms
 }
 
 fn entries_of(page: Page) -> Vec<Entry> {
@@ -96,83 +134,48 @@ fn entries_of(page: Page) -> Vec<Entry> {
     }
 
     let page_title = sections.first().map_or_default(|first| first.heading.clone());
-    let entry = |(section, text): (Section, String)| Entry {
-        lowercase_heading: section.heading.to_lowercase(),
-        name_words: name_words(&section.heading),
-        lowercase_text: format!("{page_title} {text}").to_lowercase(),
-        page_title: page_title.clone(),
-        section,
-        text,
-    };
+    let entry = |(section, text)| Entry { page_title: page_title.clone(), section, text };
     sections.into_iter().zip(texts).map(entry).collect()
 }
 
+/// The words of a heading, also of one such as `MusterNoLeader`.
 fn name_words(heading: &str) -> String {
-    let mut words = String::new();
-    for letter in heading.strip_prefix("Muster").unwrap_or(heading).chars() {
-        if letter.is_uppercase() || letter == '_' {
-            words.push(' ');
-        }
-        if letter != '_' {
-            words.extend(letter.to_lowercase());
-        }
-    }
-    words
-}
-
-/// A greater rank is better, and earlier fields decide first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    /// The position among the runbooks that the caller has named.
-    as_runbook: Option<Reverse<usize>>,
-    /// The query has just the words of a runbook's name, in any order.
-    is_named_runbook: bool,
-    words: usize,
-    /// A query such as `restore backup` asks for the procedure whose heading has the same verb.
-    is_asked_procedure: bool,
-    is_primary: bool,
-    score: usize,
+    let Some(name) = heading.strip_prefix("Muster").filter(|name| !name.contains(' ')) else {
+        return heading.to_owned();
+    };
+    name.chars()
+        .flat_map(|letter| letter.is_uppercase().then_some(' ').into_iter().chain([letter]))
+        .collect()
 }
 
 impl Entry {
-    /// None if the entry has none of the words, and is none of the `runbooks`.
-    fn rank(&self, stems: &[&str], runbooks: &[&str]) -> Option<Rank> {
-        let is_named =
-            |heading: &&str| self.section.page.has_runbooks() && self.section.heading == *heading;
-        let as_runbook = runbooks.iter().position(is_named).map(Reverse);
-        let is_primary = !SECONDARY_PAGES.contains(&self.section.page.path);
-        let verb = self.lowercase_heading.split_whitespace().next().map(stem);
-        let is_asked_procedure = self.section.page.has_runbooks() && verb == stems.first().copied();
+    fn place(&self) -> (&str, &str) {
+        (self.section.page.path, &self.section.anchor)
+    }
 
-        let is_named_runbook = self.section.page.has_runbooks() && self.has_name(stems);
-
-        let mut rank = Rank {
-            as_runbook,
-            is_named_runbook,
-            words: 0,
-            is_asked_procedure,
-            is_primary,
-            score: 0,
-        };
-        for stem in stems {
-            let score = HEADING_WEIGHT * occurrences(&self.lowercase_heading, stem)
-                + occurrences(&self.lowercase_text, stem);
-            rank.words += usize::from(score > 0);
-            rank.score += score;
+    /// Most searches are for help with a symptom.
+    fn weight(&self) -> f32 {
+        let Page { path, .. } = self.section.page;
+        if self.section.page.has_runbooks() && !self.section.is_whole_page() {
+            1.3
+        } else if path.starts_with("reference/") || path.starts_with("internals/") {
+            0.8
+        } else {
+            1.0
         }
-        (rank.words > 0 || is_named_runbook || as_runbook.is_some()).then_some(rank)
     }
 
-    fn has_name(&self, stems: &[&str]) -> bool {
-        let own = stems_of(&self.name_words);
-        let has_words = own.len() == stems.len() && own.iter().all(|it| stems.contains(it));
-        !stems.is_empty() && (has_words || stems == [stem(&self.lowercase_heading)])
+    /// Whether the query has just the words of a runbook's name, in any order.
+    fn is_runbook_named(&self, query: &str, terms: &BTreeSet<String>) -> bool {
+        let heading = &self.section.heading;
+        self.section.page.has_runbooks()
+            && (heading.eq_ignore_ascii_case(query)
+                || BTreeSet::from_iter(terms_of(&name_words(heading))) == *terms)
     }
 
-    fn excerpt(&self, stems: &[&str]) -> String {
+    fn excerpt(&self, terms: &BTreeSet<String>) -> String {
         let words: Vec<&str> = self.text.split_whitespace().collect();
-        let matches =
-            |word: &&str| stems.iter().any(|it| occurrences(&word.to_lowercase(), it) > 0);
+        let matches = |word: &&str| terms_of(word).iter().any(|term| terms.contains(term));
         let start = words.iter().position(matches).unwrap_or(0).saturating_sub(EXCERPT_WORDS / 3);
 
         let shown: Vec<&str> = words.iter().copied().skip(start).take(EXCERPT_WORDS).collect();
@@ -180,14 +183,6 @@ impl Entry {
         let after = if start + shown.len() < words.len() { " …" } else { "" };
         format!("{before}{}{after}", shown.join(" "))
     }
-}
-
-/// Counts only the starts of words, so that `port` does not find `report`.
-fn occurrences(text: &str, stem: &str) -> usize {
-    let starts_word = |(position, _): &(usize, &str)| {
-        !text.get(..*position).unwrap_or_default().ends_with(char::is_alphanumeric)
-    };
-    text.match_indices(stem).filter(starts_word).take(REPETITIONS_MAX).count()
 }
 
 #[cfg(test)]
@@ -222,12 +217,32 @@ mod tests {
         }
     }
 
+    /// The symptoms of a file that find none of their runbooks among the first five hits.
+    fn misses(symptoms: &str) -> Vec<String> {
+        crate::load(muster_manual_files::FILES);
+        let mut misses = Vec::new();
+        for (symptom, runbooks) in symptoms.lines().filter_map(|line| line.split_once(" => ")) {
+            let hits = search(symptom, &[]);
+            let first: Vec<&str> =
+                hits.iter().take(5).map(|hit| hit.section.heading.as_str()).collect();
+            if !runbooks.split(" | ").any(|heading| first.contains(&heading)) {
+                misses.push(format!("{symptom}: {first:?}"));
+            }
+        }
+        misses
+    }
+
     #[test]
-    fn punctuation_and_common_words_do_not_count() {
-        assert_eq!(
-            stems_of("what is \"no quorum\"? the license's --flag"),
-            ["quorum", "license", "--flag"]
-        );
+    fn symptoms_in_other_words_find_their_runbooks() {
+        let tuned = misses(include_str!("symptoms/tuned.txt"));
+        assert!(tuned.is_empty(), "{tuned:#?}");
+        let untuned = misses(include_str!("symptoms/untuned.txt"));
+        assert!(untuned.len() <= 5, "{untuned:#?}");
+    }
+
+    #[test]
+    fn spellings_of_one_meaning_have_the_same_terms() {
+        assert_eq!(terms_of("Users can't log in!"), terms_of("a user cannot sign in"));
     }
 
     #[test]

@@ -123,7 +123,7 @@ impl CallOrigin {
     }
 
     /// The request neither changes anything nor reads secrets, unlike others of its method: it is a
-    /// dry run, for example. Its success needs no record.
+    /// dry run, for example. It is recorded only if the caller lacks the role.
     pub fn set_plain_read(&self) {
         self.set_access(AuditedAccess::PlainRead);
     }

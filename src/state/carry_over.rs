@@ -1,20 +1,29 @@
-//! What a restore takes from the group's newest backup, whichever backup was chosen: locks and revocations
-//! of tokens. So a restore gives no access back. Unlocks are not taken, because they would.
+//! What a restore takes from the group's newest backup, whichever backup was chosen: locks, revocations
+//! of tokens, offboardings, and the end of roles at Muster. So a restore gives no access back. Unlocks are not
+//! taken, because they would.
 
 use muster_log::command::Kind;
 use muster_log::{
-    CarriedOver, FleetEventKind, Internal, LockUser, RevokeEnrollmentToken, RevokeToken,
-    RotateRootToken, UserLock,
+    CarriedOver, ChangeOffboarding, FleetEventKind, Internal, LockUser, Offboarding,
+    RevokeEnrollmentToken, RevokeToken, RotateRootToken, UserLock, WithdrawRoles, WithheldRoles,
 };
 use muster_types::sync_report::within;
 
+use crate::auth::bindings::Resource;
 use crate::auth::principal::{self, Principal};
 use crate::auth::tokens::AuthToken;
+use crate::auth::user_name::UserName;
+use crate::identity::accounts::AccountRef;
+use crate::level::Feature;
 use crate::management::enrollment_tokens::id_of;
+use crate::management::policies::Policy;
+use crate::people::offboarding::plan::{Successor, set_roles};
 use crate::secret::Digest;
-use crate::{LogTime, State, limits};
+use crate::{LogTime, State, command, limits};
 
 const LISTED_MAX: usize = 1_000;
+/// The record has five lists, and some texts.
+const LIST_BYTES_MAX: usize = limits::CARRIED_OVER_BYTES_MAX / 6;
 
 /// The access that a state still gives, although a newer one has ended it.
 #[derive(Debug, Default)]
@@ -25,10 +34,55 @@ pub struct EndedAccess {
     enrollment_tokens: Vec<String>,
     /// It replaces a revoked one.
     root_token: Option<Digest>,
+    /// The addresses whose release this state lacks.
+    released: Vec<String>,
+    /// The commands for the offboardings that have ended, and for the others.
+    handovers: Vec<Kind>,
+    offboardings: Vec<Kind>,
+    /// Their earlier owners have returned, and may have new roles.
+    undone_offboardings: Vec<Offboarding>,
+    roles: Vec<EndedRoles>,
+    returning_policies: Vec<String>,
+    /// For each lock, a name by which this state finds its person.
+    lock_names: Vec<String>,
+}
+
+#[derive(Debug)]
+struct EndedRoles {
+    resource: Resource,
+    principal: String,
+    kept: Vec<&'static str>,
+    ended: Vec<&'static str>,
 }
 
 impl State {
     pub fn access_ended_in(&self, newer: &State) -> EndedAccess {
+        let mut ended = EndedAccess::default();
+        for offboarding in
+            newer.management.offboardings().iter().filter(|it| self.lacks_offboarding(it))
+        {
+            let own = self.management.offboardings().get(&offboarding.user);
+            if own.is_none_or(|own| own.begun() < offboarding.begun()) {
+                ended.released.push(offboarding.user.clone());
+            }
+            let steps =
+                if offboarding.is_ended { &mut ended.handovers } else { &mut ended.offboardings };
+            steps.push(Kind::from(ChangeOffboarding {
+                user: offboarding.user.clone(),
+                begun: Some(Offboarding { is_ended: false, ..offboarding.clone() }),
+                added_entries: offboarding.entries.clone(),
+                removed_entries: Vec::new(),
+                ends: offboarding.is_ended,
+            }));
+        }
+
+        // A lock of an address that has a new owner is that owner's, so the handovers come first.
+        let mut handed_over = self.clone();
+        handed_over.execute_all(&ended.handovers);
+        handed_over.compare_with(newer, ended)
+    }
+
+    fn compare_with(&self, newer: &State, ended: EndedAccess) -> EndedAccess {
         let own_locks = self.management.locks();
         // After a rollback, somebody may have unlocked the user here.
         let is_missing = |lock: &&UserLock| match own_locks.get(&lock.user) {
@@ -52,11 +106,132 @@ impl State {
             (token.created()..=token.expires()).contains(&newer.time)
                 && remaining.iter().all(|it| it.digest != token.digest)
         });
+        let locks: Vec<UserLock> =
+            newer.management.locks().active().filter(is_missing).cloned().collect();
+        let is_undone = |own: &&Offboarding| {
+            own.begun() <= newer.time && newer.management.offboardings().get(&own.user).is_none()
+        };
+        let is_kept = |own: &Policy| {
+            newer
+                .management
+                .policies()
+                .get(&own.definition.name)
+                .is_some_and(|it| it.definition == own.definition)
+        };
+        let returning = self.management.policies().iter().filter(|policy| !is_kept(policy));
         EndedAccess {
-            locks: newer.management.locks().active().filter(is_missing).cloned().collect(),
+            lock_names: locks.iter().map(|lock| self.name_for_lock(lock)).collect(),
+            locks,
+            undone_offboardings: self
+                .management
+                .offboardings()
+                .all_active()
+                .filter(is_undone)
+                .cloned()
+                .collect(),
+            roles: self.roles_ended_in(newer),
+            returning_policies: returning.map(|policy| policy.definition.name.clone()).collect(),
             robot_tokens: revoked(principal::ROBOT_PREFIX).map(with_subject).collect(),
             enrollment_tokens: enrollment_tokens.map(|token| id_of(&token.digest)).collect(),
             root_token: root_token.map(|(digest, _)| *digest),
+            ..ended
+        }
+    }
+
+    /// The lock of a person whose address has a new owner is named after no address.
+    fn name_for_lock(&self, lock: &UserLock) -> String {
+        let mut accounts = lock.accounts.iter().map(AccountRef::of_id);
+        match accounts.find(|key| self.accounts().stored_account(*key).is_some()) {
+            Some(key) if !self.people().find_user(&lock.user).has_account(key) => {
+                UserName::of_address(&key.name()).into_principal()
+            }
+            Some(_) | None => lock.user.clone(),
+        }
+    }
+
+    fn lacks_offboarding(&self, newer: &Offboarding) -> bool {
+        let Some(own) = self.management.offboardings().get(&newer.user) else {
+            return self.has(Feature::Offboardings);
+        };
+        own.begun() < newer.begun()
+            || (own.begun() == newer.begun() && own != newer && !own.is_ended)
+    }
+
+    fn roles_ended_in(&self, newer: &State) -> Vec<EndedRoles> {
+        let mut all = Vec::new();
+        // Without auth, a group has no roles at all.
+        if !newer.auth.is_on() {
+            return all;
+        }
+        for (resource, binding) in self.auth.bindings().iter() {
+            for (principal, roles) in binding {
+                let remaining =
+                    newer.auth.bindings().get(resource).and_then(|it| it.get(principal));
+                let remains = |name: &&str| {
+                    remaining.is_some_and(|it| it.iter().any(|role| role.name == *name))
+                };
+                let (kept, ended): (Vec<_>, Vec<_>) =
+                    roles.iter().map(|role| role.name).partition(remains);
+                if !ended.is_empty() {
+                    all.push(EndedRoles {
+                        resource: resource.clone(),
+                        principal: principal.to_string(),
+                        kept,
+                        ended,
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    /// The commands that follow the locks. This state must know of its restore, so that agents keep newer policies.
+    pub fn steps_after_locks(&self, ended: &EndedAccess, newer: &State) -> Vec<Kind> {
+        let mut steps: Vec<Kind> = Vec::new();
+        for roles in &ended.roles {
+            steps.push(set_roles(&roles.resource, &roles.principal, roles.kept.iter().copied()));
+        }
+
+        for undone in &ended.undone_offboardings {
+            let begun = Some(Offboarding { is_ended: true, ..undone.clone() });
+            let removed_entries = undone.entries.clone();
+            steps.push(Kind::from(ChangeOffboarding {
+                user: undone.user.clone(),
+                begun,
+                removed_entries,
+                ..ChangeOffboarding::default()
+            }));
+        }
+
+        let mut rehearsed = self.clone();
+        for user in &ended.released {
+            let policy_steps = rehearsed.policy_steps(user, Successor::Nobody);
+            rehearsed.execute_all(&policy_steps);
+            steps.extend(policy_steps);
+            // An agent that was away still has to withdraw the roles, and to hand them over.
+            steps.extend(newer.pending_withdrawals_of(user));
+        }
+        steps.extend(ended.offboardings.iter().cloned());
+        steps
+    }
+
+    fn pending_withdrawals_of(&self, user: &str) -> Vec<Kind> {
+        let mut steps = Vec::new();
+        for row in self.management.clusters().iter() {
+            for pending in
+                row.withdrawals.iter().filter(|it| UserName::are_same(&it.principal, user))
+            {
+                let withdrawal = Some(pending.clone());
+                steps.push(WithdrawRoles { clusters: vec![row.id.clone()], withdrawal }.into());
+            }
+        }
+        steps
+    }
+
+    /// A rejected step leaves the others in force.
+    fn execute_all(&mut self, steps: &[Kind]) {
+        for step in steps {
+            drop(command::execute(step, self, &Principal::Internal(Internal::AuthServer)));
         }
     }
 
@@ -65,7 +240,7 @@ impl State {
     pub fn carry_over(&mut self, newer: Option<&State>, found: CarriedOver) {
         let Some(newer) = newer else { return self.quarantine.set_carried_over(found) };
         let ended = self.access_ended_in(newer);
-        self.quarantine.set_carried_over(ended.listed_in(found));
+        self.quarantine.set_carried_over(ended.listed_in(found, self));
 
         let index = self.index;
         for (digest, _) in &ended.robot_tokens {
@@ -80,9 +255,11 @@ impl State {
         self.management
             .enrollment_tokens
             .retain(|token| !ended.enrollment_tokens.contains(&id_of(&token.digest)));
-        for lock in ended.locks {
-            self.take_lock(lock);
+        self.execute_all(&ended.handovers);
+        for lock in &ended.locks {
+            self.take_lock(lock.clone());
         }
+        self.execute_all(&self.steps_after_locks(&ended, newer));
     }
 
     /// The lock keeps its author, its reason and its accounts, which may be newer than this state.
@@ -101,7 +278,18 @@ impl State {
 }
 
 impl EndedAccess {
-    pub fn listed_in(&self, found: CarriedOver) -> CarriedOver {
+    /// `state` is the one that will store the list.
+    pub fn listed_in(&self, mut found: CarriedOver, state: &State) -> CarriedOver {
+        if state.has(Feature::WithheldRoles) {
+            let at_muster = self.roles.iter().filter(|it| it.resource == Resource::Cluster);
+            let withheld = at_muster.take(LISTED_MAX).map(|it| WithheldRoles {
+                principal: it.principal.clone(),
+                roles: it.ended.iter().map(|role| (*role).to_owned()).collect(),
+            });
+            found.withheld_roles = within(LIST_BYTES_MAX, withheld);
+            found.returning_policies = first(self.returning_policies.iter());
+        }
+
         let mut robots: Vec<&String> = self.robot_tokens.iter().map(|(_, robot)| robot).collect();
         robots.dedup();
         CarriedOver {
@@ -113,10 +301,10 @@ impl EndedAccess {
         }
     }
 
-    /// For a group that is already running, as after a rollback of its volumes.
+    /// For a group that is already running, as after a rollback of its volumes. [`State::steps_after_locks`] follow.
     pub fn commands(&self) -> Vec<Kind> {
-        let locks = self.locks.iter().map(|lock| {
-            Kind::LockUser(LockUser { user: lock.user.clone(), reason: lock.reason.clone() })
+        let locks = self.locks.iter().zip(&self.lock_names).map(|(lock, name)| {
+            Kind::LockUser(LockUser { user: name.clone(), reason: lock.reason.clone() })
         });
         let robot_tokens = self.robot_tokens.iter().map(|(digest, _)| {
             Kind::RevokeToken(RevokeToken { token_digest: digest.to_vec().into() })
@@ -129,11 +317,16 @@ impl EndedAccess {
             let token_digest = digest.to_vec().into();
             Kind::RotateRootToken(RotateRootToken { token_digest, ..RotateRootToken::default() })
         });
-        locks.chain(robot_tokens).chain(enrollment_tokens).chain(root_token).collect()
+        let handovers = self.handovers.iter().cloned();
+        handovers
+            .chain(locks)
+            .chain(robot_tokens)
+            .chain(enrollment_tokens)
+            .chain(root_token)
+            .collect()
     }
 }
 
-/// As many names as a quarter of the record can have.
 fn first<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
-    within(limits::CARRIED_OVER_BYTES_MAX / 4, names.take(LISTED_MAX).cloned())
+    within(LIST_BYTES_MAX, names.take(LISTED_MAX).cloned())
 }

@@ -105,6 +105,7 @@ impl ClockReset {
             users,
             history,
             history_parts,
+            offboardings,
             lost: _,
             orphaned_locks: _,
             announced_ca: _,
@@ -149,6 +150,10 @@ impl ClockReset {
             lock.set_unlocked(self.past(lock.unlocked()));
             lock.set_id_tokens_ended(self.past_if_any(lock.id_tokens_ended()));
             lock.set_id_tokens_until(self.expiry(lock.id_tokens_until()));
+        }
+        for offboarding in offboardings {
+            offboarding.set_begun(self.past(offboarding.begun()));
+            offboarding.heir_denied_us = offboarding.heir_denied_us.min(self.now.as_micros());
         }
         for user in users {
             user.set_seen(self.past(user.seen()));

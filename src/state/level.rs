@@ -256,9 +256,24 @@ pub enum Feature {
     // Level 14
     /// The history of access is limited by its uncompressed size, and only above its total limit.
     UncompressedHistory,
+    /// A released address keeps its lock, and stays without roles until it has a new owner.
+    Offboardings,
+    /// An account has the source of its ID.
+    IdSources,
+    /// Ending all sessions of a user also ends the user's ID tokens for clusters.
+    SignedOutIdTokens,
+    /// A running group can record what it has taken from a newer backup, with roles and policies.
+    WithheldRoles,
+    /// An account has the DN of its entry, and a directory lists the accounts that it cannot check.
+    EntryPlaces,
+    /// Deleting a cluster also deletes the unused enrollment tokens for it.
+    TokensEndWithClusters,
+    /// The audit records about a token have its ID.
+    AuditedTokenIds,
 }
 
 impl Feature {
+    #[expect(clippy::too_many_lines, reason = "a table")]
     pub const fn level(self) -> u32 {
         match self {
             Self::AggregatedRepetitions
@@ -356,7 +371,14 @@ impl Feature {
             | Self::WholeLocks
             | Self::AccessHistory
             | Self::AuditedRoles => 13,
-            Self::UncompressedHistory => 14,
+            Self::UncompressedHistory
+            | Self::Offboardings
+            | Self::IdSources
+            | Self::SignedOutIdTokens
+            | Self::WithheldRoles
+            | Self::EntryPlaces
+            | Self::TokensEndWithClusters
+            | Self::AuditedTokenIds => 14,
         }
     }
 }

@@ -51,7 +51,7 @@ pub mod notifications;
 pub mod owner;
 mod parts;
 pub mod people;
-mod provider;
+pub mod provider;
 pub mod quarantine;
 mod registration;
 mod rehearsal;

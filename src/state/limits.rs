@@ -450,6 +450,10 @@ pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
+/// The released addresses.
+pub const OFFBOARDINGS_MAX: usize = LOCKS_MAX;
+/// Fits the names of all policies, and the accounts of a lock.
+pub const OFFBOARDING_BYTES_MAX: usize = 128 << 10;
 /// The uncompressed histories of access of all clusters. A change has about 80 bytes, and half of that in memory.
 pub const HISTORIES_BYTES_MAX: usize = 128 << 20;
 /// Muster's own history has the groups of all users.

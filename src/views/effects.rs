@@ -110,6 +110,12 @@ pub fn lines(effects: &Effects) -> Vec<String> {
     effect_lines(effects).into_iter().chain(warnings).collect()
 }
 
+/// The lines of the effects that need consent.
+pub fn danger_lines(effects: &Effects) -> Vec<String> {
+    let dangers = effects.effects.iter().filter(|effect| effect.needs_consent).cloned();
+    effect_lines(&Effects { effects: dangers.collect(), ..Effects::default() })
+}
+
 pub fn effect_lines(effects: &Effects) -> Vec<String> {
     let more = effects
         .incomplete
@@ -149,6 +155,7 @@ fn line(effect: &Effect) -> String {
         EffectKind::ClientLoginsEnd => format!("Logins fail, because they need the client {name} as it is, in"),
         EffectKind::ConnectorLoginsEnd => return format!("Users without another account than at the connector {name} lose their access, such as {principals}"),
         EffectKind::LastAdministratorEnds => return format!("No person can administer Muster any more, as {principals} could"),
+        EffectKind::ConnectorFails => return format!("The connector {name} works now, but would fail: {}", effect.reason),
         EffectKind::Unspecified => format!("{name} affects"),
     };
     let clusters = clusters_text(effect.clusters, &effect.ids, 0);

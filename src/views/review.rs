@@ -86,8 +86,9 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
 /// What an answer about the past can and cannot know. None for an answer about the present.
 pub fn history_text(first: &ListAccessResponse) -> Option<String> {
     first.history_starts_at.map(|start| format!(
-        "The history begins at {}. Times are as exact as the agents' readings, up to an hour, and a role that \
-         came and went between two readings is not shown.",
+        "The history begins at {}. Policies, locks and lost groups are exact to seconds. Direct grants are seen \
+         within five minutes, and a second later for each repo beyond 200. New members, and anything during an \
+         outage of Muster or with an agent before 0.14.0, can be an hour late. A shorter role may be missing.",
         rfc3339(Some(start))
     ))
 }

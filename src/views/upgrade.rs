@@ -71,6 +71,8 @@ impl PendingUpgrade {
         } else {
             "it waits until all voters respond with the new release, and a waiting time that has begun keeps running".to_owned()
         };
+        let next_step =
+            format!("{next_step}; some features and security fixes wait for the finalization");
         if self.obstacles.is_empty() {
             return format!("not finalized ({levels}); {next_step}");
         }

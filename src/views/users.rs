@@ -1,6 +1,6 @@
 //! What the command line and the console say about a person.
 
-use muster_proto::v1::{DescribeUserResponse, UserAccount};
+use muster_proto::v1::{AccessRow, DescribeUserResponse, UserAccount, WithdrawRolesResponse};
 use muster_state::auth::user_name::UserName;
 
 use crate::directory::TimeFormat;
@@ -161,4 +161,16 @@ pub fn absence_text(connectors: &[String]) -> Option<String> {
         "the directory of {} still lists the user as gone, but after an unlock the user can sign in if the provider allows it",
         connectors.join(", ")
     ))
+}
+
+pub const LAST_ADMINISTRATOR: &str =
+    "no other person can administer Muster, so an unlock needs the root token";
+
+/// What a release does with a role of the address.
+pub fn role_fate(plan: &WithdrawRolesResponse, row: &AccessRow) -> String {
+    if plan.is_same_person || (!plan.successor.is_empty() && row.source == "person") {
+        format!("goes to {}", plan.successor)
+    } else {
+        "ends".to_owned()
+    }
 }

@@ -94,7 +94,8 @@ class Release:
         self.kubectl("create", "-f", "-", text=json.dumps(resource))
 
     def init(self, *arguments, host="muster.example"):
-        self.run(MUSTER, "init", "--kubernetes", "--url", f"https://{host}", "--namespace", self.namespace, *arguments)
+        backups = () if any(str(it).startswith("--backup-to") for it in arguments) else ("--backup-to", "none")
+        self.run(MUSTER, "init", "--kubernetes", "--url", f"https://{host}", "--namespace", self.namespace, *backups, *arguments)
 
     def create_secrets(self, *arguments, host="muster.example"):
         """Installs the Secrets of the release's directory, which it first creates if necessary."""

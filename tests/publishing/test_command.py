@@ -42,7 +42,7 @@ def test_the_versions_of_this_repository_agree():
 def test_compiling_elsewhere_gives_the_same_bytes(project, release, binaries, image, tmp_path):
     build = f"""
         until [ "$1" = --target ]; do shift; done
-        mkdir -p "target/$2/dist" && cd "target/$2/dist" || exit
+        mkdir -p "target/$2/release" && cd "target/$2/release" || exit
         case $2 in x86_64-*) cp {binaries["amd64"]} muster ;; *) cp {binaries["arm64"]} muster ;; esac
         echo "$RUSTFLAGS $CARGO_TARGET_{MACHINES[FOREIGN].upper()}_UNKNOWN_LINUX_GNU_LINKER" >flags"""
     path = toolchain(tmp_path, build, MACHINES)
@@ -50,7 +50,7 @@ def test_compiling_elsewhere_gives_the_same_bytes(project, release, binaries, im
     command = ["sh", "-c", 'umask 077 && exec "$@"', "sh", project.release, "--image", image, "--out", "new/folder"]
     run(*command, cwd=tmp_path, PATH=path, TZ="Asia/Tokyo", CARGO_TARGET_DIR="target")
     assert (tmp_path / "new/folder/SHA256SUMS").read_text() == (release / "SHA256SUMS").read_text()
-    flags = (project.root / f"target/{MACHINES[FOREIGN]}-unknown-linux-gnu/dist/flags").read_text()
+    flags = (project.root / f"target/{MACHINES[FOREIGN]}-unknown-linux-gnu/release/flags").read_text()
     assert "+crt-static" in flags and flags.endswith(f" {MACHINES[FOREIGN]}-linux-gnu-gcc\n")
 
 

@@ -28,6 +28,8 @@ macro_rules! mutants {
         $($(#[doc = $restart_doc:literal])+ $restart:ident,)+
         ;
         $($(#[doc = $link_doc:literal])+ $link:ident,)+
+        ;
+        $($(#[doc = $people_doc:literal])+ $people:ident,)+
     ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +40,7 @@ macro_rules! mutants {
             $($(#[doc = $volume_doc])+ $volume,)+
             $($(#[doc = $restart_doc])+ $restart,)+
             $($(#[doc = $link_doc])+ $link,)+
+            $($(#[doc = $people_doc])+ $people,)+
         }
 
         impl Mutant {
@@ -54,6 +57,8 @@ macro_rules! mutants {
             pub const RESTARTS: &[Mutant] = &[$(Mutant::$restart,)+];
             /// Those that the model of broken links must detect.
             pub const LINKS: &[Mutant] = &[$(Mutant::$link,)+];
+            /// Those that the simulation of people must detect.
+            pub const PEOPLE: &[Mutant] = &[$(Mutant::$people,)+];
         }
     };
 }
@@ -223,4 +228,12 @@ mutants! {
     NewConnectionsUntested,
     /// A leader stays, although another voter reaches more members.
     LeaderKeepsBrokenLink,
+    ;
+    // People.
+    /// A release frees the address at once, and nothing watches it afterward.
+    OffboardingForgotten,
+    /// The login names of a new provider count as evidence for an heir.
+    NewIssuerIsEvidence,
+    /// A release reports that roles go to the successor, who does not get them.
+    SuccessorIgnored,
 }

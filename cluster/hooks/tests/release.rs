@@ -39,7 +39,7 @@ fn hooks_require_debug_assertions() {
 }
 
 #[test]
-fn release_profiles_have_no_debug_assertions_and_the_simulator_enables_hooks() {
+fn the_release_profile_has_no_debug_assertions_and_the_simulator_enables_hooks() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
     let manifest = read("Cargo.toml");
@@ -47,10 +47,7 @@ fn release_profiles_have_no_debug_assertions_and_the_simulator_enables_hooks() {
         let rest = manifest.split(&format!("[profile.{name}]")).nth(1).unwrap();
         rest.split("\n[").next().unwrap().to_owned()
     };
-    assert!(profile("dist").contains("inherits = \"release\""));
-    for name in ["release", "dist"] {
-        assert!(!profile(name).contains("debug-assertions"), "{name}");
-    }
+    assert!(!profile("release").contains("debug-assertions"));
     assert!(read("chaos/Cargo.toml").contains("features = [\"simulated\"]"));
-    assert!(read("deploy/static/build").contains("--profile dist"));
+    assert!(read("deploy/static/build").contains("--release"));
 }

@@ -399,7 +399,7 @@ monitoring:
     enabled: false
     labels: {grafana_dashboard: "1"}
 
-# Default: requests of 100m and 256Mi, and a limit of 2Gi. For 3,000 clusters, request 500m and 512Mi.
+# Default: requests of 100m and 320Mi, and a limit of 2Gi. For 3,000 clusters, request 500m and 768Mi.
 resources: {}
 # Run as user and group 65532. Use false where the platform assigns them, as OpenShift does.
 fixedUser: true

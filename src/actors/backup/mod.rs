@@ -63,7 +63,7 @@ const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// too.
 const REFUSED_DELETIONS_MAX: usize = 100;
 const NO_RESPONSE: &str = "the destination does not respond";
-const NO_SPACE: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
+const NO_SPACE: &str = "the destination is full";
 const RETENTION_SETTINGS: [&str; 4] =
     ["backup-keep", "backup-max-age", "backup-keep-daily", "backup-keep-weekly"];
 
@@ -282,7 +282,7 @@ impl BackupActor {
         tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
         let cause = public_cause(error);
         server.monitor.notify(BackupFailed(cause));
-        let is_full = NO_SPACE.contains(&cause);
+        let is_full = matches!(error, BackupError::Full(_));
         let problem = unwritable(cause);
         server
             .replica
@@ -326,7 +326,10 @@ impl Backups {
         due_change: Option<u64>,
     ) -> Result<(), BackupError> {
         let (store, listed) = self.open().await?;
-        // This must come first, because a rollback suspends the retention.
+        if Box::pin(self.take_over_after_recovery(&store)).await.is_err() {
+            return Ok(());
+        }
+        // This must come before the retention, which a rollback suspends.
         let Ok(mut read) = self.compare_with_log(&store, &listed, &mut store_status.compared).await
         else {
             // The backup stays due, for this replica or for the next leader.
@@ -529,6 +532,10 @@ impl Backups {
         damaged: &[StoredBackup],
         store_status: &mut StoreStatus,
     ) {
+        let abandoned = Timestamp((self.server.now() - ATTEMPT_TIMEOUT).as_micros());
+        if let Err(error) = store.delete_drafts(abandoned).await {
+            tracing::debug!(%error, "cannot delete an unfinished backup yet");
+        }
         // Backups of the restored state would displace those with the lost changes.
         if self.server.reader.with_local(|state| state.quarantine().is_active()) {
             tracing::info!("old backups are not deleted until the restore is confirmed");
@@ -596,11 +603,9 @@ impl Backups {
 /// The cause of the error if it is a usual one, or else an empty text. Probes show the cause
 /// without authentication, and the whole error could name the bucket and its account.
 fn public_cause(error: &BackupError) -> &'static str {
-    const CAUSES: [&str; 14] = [
+    const CAUSES: [&str; 12] = [
         "No such file or directory",
         share::NOT_MOUNTED,
-        NO_SPACE[0],
-        NO_SPACE[1],
         "Read-only file system",
         "Permission denied",
         "Stale file handle",
@@ -612,13 +617,21 @@ fn public_cause(error: &BackupError) -> &'static str {
         "AuthenticationFailed",
         NO_RESPONSE,
     ];
+    if let BackupError::Full(_) = error {
+        return NO_SPACE;
+    }
     let text = error.to_string();
     CAUSES.into_iter().find(|cause| text.contains(cause)).unwrap_or_default()
 }
 
 fn unwritable(cause: &str) -> HealthProblem {
     let cause = if cause.is_empty() { "see \"backup failed\" in its log" } else { cause };
-    let text = format!("it cannot write backups: {cause}; check its access to the destination");
+    let remedy = if cause == NO_SPACE {
+        "make room there, or shorten the retention"
+    } else {
+        "check its access to the destination"
+    };
+    let text = format!("it cannot write backups: {cause}; {remedy}");
     HealthProblem::new(ProblemKind::BackupsUnwritable, text)
 }
 

@@ -16,7 +16,8 @@ pub fn problem_of(kind: GapKind) -> Option<ProblemKind> {
         GapKind::ScimRefused => Some(ProblemKind::ScimRefused),
         GapKind::StateUnreadable => Some(ProblemKind::AccountStateUnreadable),
         GapKind::AccountsDisplaced => Some(ProblemKind::AccountsDisplaced),
-        GapKind::UnmatchedAccounts
+        GapKind::UncheckedAccounts
+        | GapKind::UnmatchedAccounts
         | GapKind::UnlockedLeavers
         | GapKind::OutstandingSignOuts
         | GapKind::UnknownMemberships
@@ -41,6 +42,11 @@ pub fn wording(gap: &Gap) -> GapWording {
              revoke their access."
                 .to_owned(),
             of_problem,
+        ),
+        GapKind::UncheckedAccounts => (
+            "unchecked_accounts",
+            format!("The directory cannot say whether {total} account(s) still exist, so they keep their access."),
+            "If the server is a proxy, check the directories behind it. Until then, lock those who leave.",
         ),
         GapKind::AccountsDisplaced => (
             "accounts_displaced",

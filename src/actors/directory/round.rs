@@ -135,10 +135,9 @@ impl Round {
         let state = self.server.reader.local();
         let scan = scan(&self.followed, &state, asked_at);
 
-        let mut answers = scan.ask(&scan.accounts(), LookupScope::Users).await?;
-        let total = saturating_cast::<u64>(answers.unreadable.len());
-        answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
-        self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
+        let answers = scan.ask(&scan.accounts(), LookupScope::Users).await?;
+        self.result.unreadable = Some(sample(answers.unreadable));
+        self.result.unchecked = Some(sample(answers.unchecked));
         self.result.server = answers.server;
         self.possibly_stale
             .extend(answers.possibly_stale.into_iter().map(|finding| finding.user_id));
@@ -246,6 +245,12 @@ impl Round {
         }
         self.server.proposer().execute(own_call(Internal::AuthServer), command).await
     }
+}
+
+fn sample(mut addresses: Vec<String>) -> AccountSample {
+    let total = saturating_cast::<u64>(addresses.len());
+    addresses.truncate(limits::SAMPLED_ACCOUNTS_MAX);
+    AccountSample { total, addresses }
 }
 
 fn scan<'a>(followed: &'a FollowedConnector, state: &'a State, now: LogTime) -> DirectoryScan<'a> {

@@ -16,7 +16,9 @@ use muster_state::directory::findings::{absence_of, ends_access, is_absent};
 use muster_state::directory::lag::{LagGuard, may_predate_gain};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
-use muster_state::{LogTime, State};
+use muster_state::level::Feature;
+use muster_state::provider::inheritance::{AddressClaim, Claimant};
+use muster_state::{LogTime, State, limits};
 use tokio::time::{Instant, timeout_at};
 
 const PARALLEL_CONNECTIONS: usize = 4;
@@ -46,6 +48,8 @@ pub(super) struct Answers {
     pub(super) entry_changes: Vec<EntryChange>,
     /// The addresses of the accounts whose entries hide whether they are disabled.
     pub(super) unreadable: Vec<String>,
+    /// The addresses of the accounts that were skipped.
+    pub(super) unchecked: Vec<String>,
     /// The last one that has answered.
     pub(super) server: Option<DirectoryServer>,
     /// Why an account was skipped.
@@ -167,7 +171,12 @@ impl<'a> DirectoryScan<'a> {
                         answers.add_unreplicated(account, finding, &entry, scope);
                     }
                     Ok(finding) => answers.findings.extend(finding),
-                    Err(error) => answers.error = Some(error),
+                    Err(error) => {
+                        answers
+                            .unchecked
+                            .extend(current_address(account).map(|it| it.email.clone()));
+                        answers.error = Some(error);
+                    }
                 }
             }
             answers.server = Some(server);
@@ -223,23 +232,28 @@ impl<'a> DirectoryScan<'a> {
         let entry_id = entry.stable_id.clone().filter(|id| id != user_id).unwrap_or_default();
         let has_moved =
             current_address(account).is_some_and(|it| !UserName::are_same(&it.email, email));
-        let is_changed = has_moved || entry_id != account.entry_id;
-        // The account keeps its previous address, so that its next login is denied.
+        let has_new_dn = self.state.has(Feature::EntryPlaces)
+            && entry.dn != account.entry_dn
+            && entry.dn.len() <= limits::TEXT_BYTES_MAX;
+        let is_changed = has_moved || has_new_dn || entry_id != account.entry_id;
+        // The account keeps its previous address, so that its next login is denied or takes the address over.
         let would_inherit = || {
-            self.state.people().would_inherit(
-                AccountRef::of_row(account),
+            let claimant = Claimant {
+                account: AccountRef::of_row(account),
                 email,
-                &account.other_names,
-                self.now,
-            )
+                names: account.other_names.clone(),
+                id_source: self.connector.id_source(),
+            };
+            self.state.people().judge_claim(&claimant, self.now) != AddressClaim::Undisputed
         };
         if is_changed
             && (!has_moved || !would_inherit())
             && !lag_guard.awaits_replication(account)
             && !lag_guard.may_lack(account.gained())
         {
+            let dn = if has_new_dn { entry.dn.clone() } else { String::new() };
             let change =
-                EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id };
+                EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id, dn };
             answers.entry_changes.push(change);
         }
     }

@@ -30,7 +30,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::{Binding, Cluster, SYNC_WAIT, Server};
+use super::{
+    AccessReceiver, Binding, Cluster, ClusterAccess, ResourcePath, SYNC_WAIT, Server, pfs,
+};
 use crate::pachd::{Pachd, database_problem, is_database_error, shows_active_auth};
 use crate::server_dialer::ServerDialer;
 
@@ -96,12 +98,6 @@ impl Connection {
         Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Fails while pachd is paused, because it has no version service then.
-    pub(super) async fn check_is_running(&self) -> Result<(), Status> {
-        let mut client = VersionClient::new(self.channel().await?);
-        self.call(client.get_version(self.request(()))).await.map(drop)
-    }
-
     async fn binding_on(&self, resource: Resource) -> Result<Binding, Status> {
         let request = self.request(auth::GetRoleBindingRequest { resource: Some(resource) });
         let mut client = self.auth_client().await?;
@@ -149,24 +145,37 @@ impl Connection {
     }
 }
 
-/// The requests that only the report on access needs.
-impl Connection {
-    pub(super) async fn submit_access(&self, request: SubmitAccessRequest) -> Result<(), Status> {
+#[async_trait]
+impl AccessReceiver for Connection {
+    async fn submit_access(&self, request: SubmitAccessRequest) -> Result<(), Status> {
         let mut client = AgentClient::new(self.channel().await?);
         self.call(client.submit_access(request)).await.map(drop)
     }
+}
 
-    /// `project` is empty before version 2.5.
-    pub(super) async fn binding_at(
-        &self,
-        (project, repo): &(String, String),
-    ) -> Result<Binding, Status> {
+#[async_trait]
+impl ClusterAccess for Connection {
+    /// A paused pachd has no version service.
+    async fn check_is_running(&self) -> Result<(), Status> {
+        let mut client = VersionClient::new(self.channel().await?);
+        self.call(client.get_version(self.request(()))).await.map(drop)
+    }
+
+    async fn projects(&self) -> Result<Vec<ResourcePath>, Status> {
+        pfs::projects(self).await
+    }
+
+    async fn repos(&self) -> Result<Vec<ResourcePath>, Status> {
+        pfs::repos(self).await
+    }
+
+    async fn binding_at(&self, (project, repo): &ResourcePath) -> Result<Binding, Status> {
         self.binding_on(resource_at(project, repo)).await
     }
 
-    pub(super) async fn set_roles_at(
+    async fn set_roles_at(
         &self,
-        (project, repo): &(String, String),
+        (project, repo): &ResourcePath,
         principal: &str,
         roles: Vec<String>,
     ) -> Result<(), Status> {
@@ -177,12 +186,14 @@ impl Connection {
         self.call(client.modify_role_binding(request)).await.map(drop)
     }
 
-    pub(super) async fn robot_tokens(&self) -> Result<Vec<auth::TokenInfo>, Status> {
+    async fn robot_tokens(&self) -> Result<Vec<auth::TokenInfo>, Status> {
         let request = self.request(auth::ExtractAuthTokensRequest {});
         let mut client = self.auth_client().await?;
         Ok(self.call(client.extract_auth_tokens(request)).await?.tokens)
     }
+}
 
+impl Connection {
     /// All messages of a method that responds with a stream.
     pub(super) async fn list<Q: Message + 'static, R: Message + Default + 'static>(
         &self,

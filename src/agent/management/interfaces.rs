@@ -1,9 +1,9 @@
 //! All IO of a managing agent. A request that fails may have had its effect.
 
 use async_trait::async_trait;
-use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::{OidcConfig, TokenInfo};
 use muster_pachyderm::enterprise_v2::{ActivateRequest, GetStateResponse};
-use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use muster_types::v1::{SubmitAccessRequest, SubmitSecretsRequest, SyncRequest, SyncResponse};
 use tonic::Status;
 
 use super::{Binding, ManagementRecord};
@@ -46,6 +46,33 @@ pub trait Cluster: Send + Sync {
     async fn register(&self, request: ActivateRequest) -> Result<(), Status>;
     /// Makes pachd send a heartbeat to its license server.
     async fn send_heartbeat(&self) -> Result<(), Status>;
+}
+
+/// A resource as its project and its repo. Both are empty for the cluster.
+pub type ResourcePath = (String, String);
+
+/// The further requests to pachd for the report on access, and for withdrawals.
+#[async_trait]
+pub trait ClusterAccess: Cluster {
+    /// Fails while pachd is paused.
+    async fn check_is_running(&self) -> Result<(), Status>;
+    async fn projects(&self) -> Result<Vec<ResourcePath>, Status>;
+    async fn repos(&self) -> Result<Vec<ResourcePath>, Status>;
+    /// The project is empty before version 2.5.
+    async fn binding_at(&self, path: &ResourcePath) -> Result<Binding, Status>;
+    async fn set_roles_at(
+        &self,
+        path: &ResourcePath,
+        principal: &str,
+        roles: Vec<String>,
+    ) -> Result<(), Status>;
+    async fn robot_tokens(&self) -> Result<Vec<TokenInfo>, Status>;
+}
+
+#[async_trait]
+pub trait AccessReceiver: Send + Sync {
+    /// Sends Muster one part of the report on access.
+    async fn submit_access(&self, request: SubmitAccessRequest) -> Result<(), Status>;
 }
 
 #[async_trait]

@@ -19,6 +19,7 @@ mod interfaces;
 mod locks;
 mod observe;
 mod pace;
+mod pfs;
 mod policies;
 mod readiness;
 mod record;
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-pub use interfaces::{Cluster, RecordStore, Server};
+pub use interfaces::{AccessReceiver, Cluster, ClusterAccess, RecordStore, ResourcePath, Server};
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
@@ -159,7 +160,7 @@ pub struct Manager {
     enrolls_itself: bool,
     /// None in simulations, which have no TLS.
     ca_follower: Option<CaFollower>,
-    /// None in simulations.
+    /// None in simulations that need no report.
     access_reporter: Option<AccessReporter>,
     /// None in simulations, whose clock is not the real one.
     clock_steps: Option<Mutex<ClockSteps>>,
@@ -223,8 +224,11 @@ impl Manager {
         let server = grpc::Connection::to_muster(credentials.server.clone(), dialer.clone());
         let cluster = grpc::Connection::to_pachd(pachd.clone());
         let access_reporter = AccessReporter {
-            pachd: grpc::Connection::to_pachd(pachd.clone()),
-            muster: grpc::Connection::to_muster(credentials.server.clone(), dialer.clone()),
+            pachd: Box::new(grpc::Connection::to_pachd(pachd.clone())),
+            muster: Box::new(grpc::Connection::to_muster(
+                credentials.server.clone(),
+                dialer.clone(),
+            )),
         };
         let manager = Manager::new(
             credentials,

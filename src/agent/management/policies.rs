@@ -329,6 +329,17 @@ impl Policies {
         self.0.get(grant).is_some_and(|tracked| tracked.policy.is_some())
     }
 
+    /// The roles count as bound by somebody else, so the agent never removes them.
+    pub(super) fn disown(&mut self, grants: impl Iterator<Item = Grant>) {
+        for grant in grants {
+            if self.grants_now(&grant) {
+                self.0.entry(grant).or_default().origin = Some(Origin::Found);
+            } else {
+                self.0.remove(&grant);
+            }
+        }
+    }
+
     pub(super) fn claim<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
         for grant in grants {
             self.0.entry(grant.clone()).or_default().origin = Some(Origin::Claimed);

@@ -220,7 +220,7 @@ pub(super) fn reused_addresses(Facts { state, now, .. }: &Facts) -> Vec<DoctorFi
         let release = format!("muster user release {}", quote(address));
         warning(
             &format!(
-                "Somebody cannot sign in as {address}, because the address has the roles of its previous owner."
+                "Somebody cannot sign in as {address}, because the address has the roles or the lock of its previous owner."
             ),
             &format!(
                 "For a newcomer, take the roles away. For somebody who has returned, keep them with {release} --force."

@@ -170,6 +170,13 @@ fn needed_record(
         {
             return None;
         }
+        // A preview that finds a mistake has attempted nothing.
+        Some(code)
+            if origin.is_plain_read()
+                && ![Code::PermissionDenied, Code::Unauthenticated].contains(&code) =>
+        {
+            return None;
+        }
         Some(code) => match status.and_then(rejection) {
             Some(rejection) => (denial_reason(rejection), rejected_resource(rejection)),
             None => (code_name(code), String::new()),

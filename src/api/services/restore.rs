@@ -6,13 +6,15 @@ use muster_actors::context::ServerContext;
 use muster_log::{AgentKind, CarriedOver, ConfirmRestore, RestoreCause};
 use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, NewerBackup, RestoreOrigin, RestoreStatus,
-    RestoreStatusRequest, StrayCluster, StraySender, restore_server,
+    RestoreStatusRequest, StrayCluster, StraySender, WithheldRoles, restore_server,
 };
+use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::ROBOT_PREFIX;
 use muster_state::management::enrollment_tokens::id_of;
 use muster_state::management::restores::AgentPolicies;
 use muster_state::unknown_clusters::UnknownCluster;
 use muster_state::{LogTime, State};
+use muster_views::shell::quote;
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
@@ -76,7 +78,7 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         since: quarantine.since().and_then(|since| since.min(now).to_proto()),
         strays: state.refused_clusters(now).map(|(id, sender)| stray(state, id, sender)).collect(),
         untold_beats: if is_cut { unknown.unlisted_heartbeats() } else { 0 },
-        newer_backup: quarantine.carried_over().cloned().map(newer_backup),
+        newer_backup: quarantine.carried_over().map(|carried| newer_backup(state, carried.clone())),
         newer_locks: newer_locks.into_iter().map(str::to_owned).collect(),
         witness: quarantine.witness().to_owned(),
         time: now.to_proto(),
@@ -91,7 +93,7 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
     status
 }
 
-fn newer_backup(carried: CarriedOver) -> NewerBackup {
+fn newer_backup(state: &State, carried: CarriedOver) -> NewerBackup {
     let CarriedOver {
         backup,
         locked_users,
@@ -99,6 +101,8 @@ fn newer_backup(carried: CarriedOver) -> NewerBackup {
         enrollment_tokens,
         has_new_root_token,
         problem,
+        withheld_roles,
+        returning_policies,
     } = carried;
     NewerBackup {
         name: backup,
@@ -107,7 +111,32 @@ fn newer_backup(carried: CarriedOver) -> NewerBackup {
         enrollment_tokens,
         has_new_root_token,
         problem,
+        withheld_roles: withheld_roles
+            .into_iter()
+            .filter_map(|it| still_withheld(state, it))
+            .collect(),
+        returning_policies,
     }
+}
+
+fn still_withheld(state: &State, withheld: muster_log::WithheldRoles) -> Option<WithheldRoles> {
+    let muster_log::WithheldRoles { principal, mut roles } = withheld;
+    let bound =
+        state.auth().bindings().get(&Resource::Cluster).and_then(|it| it.get(principal.as_str()));
+    let mut all: BTreeSet<&str> =
+        bound.into_iter().flat_map(|it| it.iter()).map(|role| role.name).collect();
+    roles.retain(|role| !all.contains(role.as_str()));
+    if roles.is_empty() || state.management().offboardings().get(&principal).is_some() {
+        return None;
+    }
+
+    all.extend(roles.iter().map(String::as_str));
+    let command = format!(
+        "muster auth set enterprise {} {}",
+        Vec::from_iter(all).join(","),
+        quote(&principal)
+    );
+    Some(WithheldRoles { principal, roles, command })
 }
 
 fn stray(state: &State, id: &str, cluster: &UnknownCluster) -> StrayCluster {

@@ -10,6 +10,10 @@ use super::element;
 const PROTECTION_WORDS: [&str; 6] =
     ["objectlock", "worm", "retention", "immutable", "legalhold", "activehold"];
 
+/// In the responses of S3-compatible servers and of Azure to an upload for which there is no room.
+const FULL_WORDS: [&str; 5] =
+    ["quotaexceeded", "storagefull", "insufficientstorage", "capexceeded", "sizelimitreached"];
+
 /// One line with the root cause, and without credentials.
 pub(crate) fn explain(error: &object_store::Error) -> String {
     let mut text = error.to_string();
@@ -44,8 +48,7 @@ pub(crate) fn explain_upload(error: &object_store::Error) -> String {
         format!("{text}; if the server does not support checksums, {NO_CHECKSUM}")
     } else if words.contains("notimplemented") {
         format!(
-            "{text}; the server must support conditional writes (If-None-Match); if it only lacks \
-             checksums, {NO_CHECKSUM}"
+            "{text}; the server must support multipart uploads; if it only lacks checksums, {NO_CHECKSUM}"
         )
     } else {
         text
@@ -57,6 +60,12 @@ pub(crate) fn explain_upload(error: &object_store::Error) -> String {
 pub(crate) fn is_protection(explanation: &str) -> bool {
     let words = plain_words(explanation);
     PROTECTION_WORDS.iter().any(|word| words.contains(word))
+}
+
+/// Whether a quota or a full disk is the reason in an explanation.
+pub(crate) fn is_full(explanation: &str) -> bool {
+    let words = plain_words(explanation);
+    FULL_WORDS.iter().any(|word| words.contains(word))
 }
 
 /// In lower case and without spaces. URLs, paths and the names of users and buckets are left out,
@@ -107,6 +116,17 @@ mod tests {
         ] {
             assert_eq!(failed_request(text).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_full_bucket_is_told_apart_from_other_refusals() {
+        let refused =
+            |response| is_full(&format!("PUT https://h/storagefull/a failed: {response}"));
+        assert!(refused("400 Bad Request: XMinioAdminBucketQuotaExceeded: Bucket quota exceeded"));
+        assert!(refused("507 Insufficient Storage"));
+        assert!(refused("403 Forbidden: QuotaExceeded"));
+        assert!(refused("403 Forbidden: AccessDenied: Cannot upload files, storage cap exceeded."));
+        assert!(!refused("403 Forbidden: AccessDenied: Access Denied"));
     }
 
     #[test]

@@ -10,10 +10,11 @@ const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_EN
 pub(super) fn builder(bucket: &str, variables: &Variables) -> Result<AmazonS3Builder, String> {
     // Not all compatible servers implement the request that deletes several objects.
     let mut builder = AmazonS3Builder::new().with_config(Key::DisableBulkDelete, "true");
-    // Buckets with Object Lock require a checksum.
+    // Buckets with Object Lock require a checksum. This one is the default of AWS's command line, and some
+    // stores refuse SHA-256 for parts.
     let calculation = variables.get("AWS_REQUEST_CHECKSUM_CALCULATION").unwrap_or_default();
     if !calculation.eq_ignore_ascii_case("when_required") {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
     }
     // `object_store` ignores a key without the kind of encryption.
     if let Some(key) = variables.get("AWS_SSE_KMS_KEY_ID") {

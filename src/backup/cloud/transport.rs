@@ -2,10 +2,10 @@
 //! instead of the time of a request, so a large backup may be slow and a silent server fails soon.
 
 use std::error::Error as _;
+use std::iter;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, iter};
 
 use async_trait::async_trait;
 use http_body::Frame;
@@ -33,22 +33,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 const BUFFERED_BYTES_MAX: u64 = 8_000_000;
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
 const NO_LISTING: &str = "the response is not a list of objects: check the endpoint";
-
-/// Receives the transferred and the total bytes. As an extension of a request, it follows the upload.
-#[derive(Clone)]
-pub(crate) struct Progress(pub(crate) Arc<dyn Fn(u64, u64) + Send + Sync>);
-
-impl Progress {
-    pub(crate) fn report(&self, done: usize, total: u64) {
-        self.0(saturating_cast::<u64>(done), total);
-    }
-}
-
-impl fmt::Debug for Progress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Progress")
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Connector {
@@ -128,18 +112,12 @@ impl Transport {
     async fn send(&self, request: HttpRequest) -> Result<reqwest::Response, HttpError> {
         let (parts, body) = request.into_parts();
         let total = saturating_cast::<u64>(body.content_length());
-        let progress = parts.extensions.get::<Progress>().cloned();
         let activity = Arc::new(Notify::new());
         let body = if let Some(bytes) = body.as_bytes() {
             reqwest::Body::from(bytes.clone())
         } else {
             let activity = Arc::clone(&activity);
-            let mut sent = 0;
             reqwest::Body::wrap(body.map_frame(move |frame| {
-                sent += frame.data_ref().map_or(0, bytes::Bytes::len);
-                if let Some(progress) = &progress {
-                    progress.report(sent, total);
-                }
                 activity.notify_one();
                 frame
             }))
@@ -158,7 +136,7 @@ impl Transport {
         }
     }
 
-    /// Every request may be repeated, because an upload is conditional, or a numbered part.
+    /// Every request may be repeated, because an upload consists of numbered parts.
     fn failure(&self, error: reqwest::Error) -> HttpError {
         let prefix = self.cloud.variable_prefix();
         let ca = self.cloud.ca_variable();

@@ -115,7 +115,7 @@ pub(crate) struct Query {
     /// The roles that held at some time until this one.
     #[arg(long, value_name = "TIME")]
     until: Option<TimeInput>,
-    /// Request fresh data from the agents first. Otherwise a report can be an hour old.
+    /// Request fresh data from the agents first. Otherwise the members of groups can be an hour old.
     #[arg(long)]
     refresh: bool,
     /// How long `--refresh` waits for the agents.
@@ -205,6 +205,14 @@ impl Query {
         }
 
         let period = past_period(self.at.or(self.since), self.until, &invocation.environment);
+        if let (Some(_), Some(time)) = (self.at, period.start) {
+            output::write_stderr_line(&format!(
+                "note: these are the roles at {}",
+                period.zone.describe(time.seconds)
+            ));
+        } else if let Some(period) = period.describe() {
+            output::write_stderr_line(&format!("note: these are the roles {period}"));
+        }
         let request = ListAccessRequest {
             since: period.start,
             until: if self.at.is_some() { period.start } else { period.end },

@@ -1,6 +1,6 @@
 //! `muster access list`, and the part of that report which other commands show of one person.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -124,7 +124,7 @@ pub(super) async fn print(
     loop {
         for row in &page.rows {
             match format {
-                ReviewFormat::Table => table_rows.push(row.clone()),
+                ReviewFormat::Table => table_rows.extend(in_whole_seconds(row)),
                 ReviewFormat::Json => {
                     text.extend([separator, &output::to_json(row_json(row)).to_string()]);
                 }
@@ -163,13 +163,28 @@ pub(super) async fn print(
 pub(super) fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
     let Some(text) = incomplete_text(first) else { return Ok(()) };
     let mut failure = Failure::new(text).exit(Exit::Degraded);
+    let mut causes = BTreeMap::<_, Vec<&str>>::new();
     for gap in first.gaps.iter().take(GAPS_SHOWN_MAX) {
-        failure = failure.cause(format!("{} ({}): {}", gap.cluster, gap_name(gap), gap.detail));
+        causes.entry((gap_name(gap), &gap.detail)).or_default().push(&gap.cluster);
+    }
+    for ((name, detail), clusters) in causes {
+        failure = failure.cause(format!("{} ({name}): {detail}", clusters.join(", ")));
     }
     if first.gaps.len() > GAPS_SHOWN_MAX {
         failure = failure.hint("use -o json or -o csv to list all affected clusters");
     }
     Err(failure)
+}
+
+/// Rounds the times inward, so that `--at` finds the row with each of them. None if no whole second remains.
+fn in_whole_seconds(row: &AccessRow) -> Option<AccessRow> {
+    let whole = |seconds| Timestamp { seconds, nanos: 0 };
+    let from = row.held_from.map(|time| time.seconds + i64::from(time.nanos > 0));
+    let until = row.held_until.map(|time| time.seconds - i64::from(time.nanos == 0));
+    if from.zip(until).is_some_and(|(from, until)| until < from) {
+        return None;
+    }
+    Some(AccessRow { held_from: from.map(whole), held_until: until.map(whole), ..row.clone() })
 }
 
 /// The principal of the role binding.
@@ -181,7 +196,8 @@ fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
     if first.clusters == 0 && rows.is_empty() {
         return "no cluster matches\n".to_owned();
     }
-    let mut text = table(rows, first.time.as_ref()).text_or("no role matches");
+    let mut text =
+        table(rows, first.time.as_ref()).without_empty_columns().text_or("no role matches");
     let remedies: BTreeSet<&str> =
         rows.iter().map(|row| row.remedy.as_str()).filter(|it| !it.is_empty()).collect();
     if !remedies.is_empty() {

@@ -46,6 +46,9 @@ pub(crate) struct ApplyArgs {
     /// Do not ask for confirmation. Without a terminal, only deletions need it.
     #[arg(short, long)]
     yes: bool,
+    /// Make only the plan with this ID, as `muster diff` has printed it. With another plan, change nothing.
+    #[arg(long, value_name = "ID")]
+    plan: Option<String>,
 }
 
 /// Print what `muster apply` would change.
@@ -72,7 +75,8 @@ struct Input {
     #[arg(long)]
     prune: bool,
     /// Accept new principals that are evidently mistakes, such as a known address in another case,
-    /// a plan that locks out you or the last administrator, and the replacement of a colleague's silence.
+    /// a plan that locks out you or the last administrator, a connector that fails its check although the stored one
+    /// works, and the replacement of a colleague's silence.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -137,11 +141,18 @@ fn add_local_ends(document: &Document, plan: &mut ConfigurationPlan) {
 pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
     let Planned { server, document, configuration, plan } =
         Box::pin(command.input.plan(invocation, command.dry_run)).await?;
+    if command.plan.as_ref().is_some_and(|id| !id.trim().eq_ignore_ascii_case(&plan.id)) {
+        return Err(Failure::new(
+            "nothing was changed, because this is not the plan that was reviewed",
+        )
+        .hint(format!("review this plan, and repeat the command with --plan {}", plan.id)));
+    }
     if command.dry_run || (plan.changes.is_empty() && !plan.declares_entries) {
         return require_full_effect(&plan);
     }
 
     if !command.yes
+        && command.plan.is_none()
         && let Some(question) = question(&document, &plan)
     {
         confirm::repeat_if_redirected(&report::text(&plan));

@@ -29,6 +29,9 @@ pub(super) fn text(plan: &ConfigurationPlan) -> String {
 
     let effect_lines = plan.effects.iter().flat_map(muster_views::effects::effect_lines);
     lines.extend(effect_lines.map(|line| format!("* {line}")));
+    if !plan.changes.is_empty() {
+        lines.push(format!("Plan ID: {}", plan.id));
+    }
     lines.push(summary_line(plan));
     output::lines(lines.iter().map(|line| escape_line(line)))
 }
@@ -65,6 +68,7 @@ fn shown(value: &Value) -> String {
 
 #[derive(Serialize)]
 pub(super) struct PlanJson<'a> {
+    id: &'a str,
     changes: Vec<ChangeJson<'a>>,
     skipped: Vec<RemarkJson<'a>>,
     undeclared: Vec<RemarkJson<'a>>,
@@ -124,6 +128,7 @@ impl<'a> From<&'a EntryRemark> for RemarkJson<'a> {
 
 pub(super) fn json(plan: &ConfigurationPlan) -> PlanJson<'_> {
     PlanJson {
+        id: &plan.id,
         changes: plan.changes.iter().map(Into::into).collect(),
         skipped: plan.skipped.iter().map(Into::into).collect(),
         undeclared: plan.undeclared.iter().map(Into::into).collect(),

@@ -104,15 +104,6 @@ pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
-/// For an effect that the arguments spell out, so a script needs no flag. Only a person at a terminal is asked.
-pub(crate) fn ask_or_warn(effect: &str) -> Result<(), Failure> {
-    if is_interactive() {
-        return require_yes(effect, "");
-    }
-    output::write_stderr_line(&format!("warning: {effect}"));
-    Ok(())
-}
-
 /// For arguments that are probably a mistake. A person is asked, and a script needs `--yes`.
 pub(crate) fn require_consent_unless(is_confirmed: bool, doubt: &str) -> Result<(), Failure> {
     if !is_confirmed {

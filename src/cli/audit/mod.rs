@@ -11,6 +11,7 @@ use muster_proto::v1::{
 };
 use muster_replica::audit::AuditLine;
 use muster_state::audit::ANONYMOUS;
+use muster_state::audit::chain;
 use muster_views::audit::{change_text, csv_header, csv_line, gap_of_list};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
@@ -233,6 +234,7 @@ impl Export {
         let mut is_empty = true;
         while let Some(lines) = export.next(&server).await? {
             self.after.map_or(Ok(()), |last| last.check_successor(&lines))?;
+            lines.iter().try_for_each(require_verifiable)?;
             is_empty &= lines.is_empty();
             output::data(&lines.iter().map(AuditLine::text).collect::<String>())?;
         }
@@ -243,6 +245,16 @@ impl Export {
         }
         Ok(())
     }
+}
+
+/// A record of a later release can have a field that this program drops, although the hash covers it.
+fn require_verifiable(line: &AuditLine) -> Result<(), Failure> {
+    let AuditLine { record, previous: Some(previous) } = line else { return Ok(()) };
+    if chain::hash(previous, record) == record.hash.as_ref() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("record {} does not match its hash, so the export would not verify", record.sequence))
+        .hint("use the command line of the server's release; if this is that one, run muster audit verify"))
 }
 
 fn format_records(records: &[AuditRecord], total: u64) -> String {

@@ -5,16 +5,67 @@ use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
 pub(crate) use muster_views::effects::are_same;
 use serde::Serialize;
-use tonic::Status;
+use tonic::{Code, Status};
 
+use crate::arguments::confirm;
 use crate::client::connect::Server;
-use crate::output;
+use crate::client::failures::failure_without_code;
+use crate::output::{self, Failure};
 
 /// The dry run of one request.
 pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, Status> {
     let request =
         PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
     Box::pin(server.call(server.management().plan(request))).await
+}
+
+/// The flag with which a script accepts an effect that locks people out.
+#[derive(Clone, Copy)]
+pub(crate) struct Consent {
+    flag: &'static str,
+    is_given: bool,
+}
+
+impl Consent {
+    pub(crate) fn yes(is_given: bool) -> Consent {
+        Consent { flag: "--yes", is_given }
+    }
+
+    pub(crate) fn force(is_given: bool) -> Consent {
+        Consent { flag: "--force", is_given }
+    }
+
+    /// Asks a person at a terminal, unless the flag is given.
+    pub(crate) fn require_for(self, effects: &Effects) -> Result<(), Failure> {
+        let dangers = muster_views::effects::danger_lines(effects).join(". ");
+        if dangers.is_empty() {
+            return Ok(());
+        }
+        if !self.is_given {
+            return confirm::require_yes(&dangers, self.flag);
+        }
+        output::write_stderr_line(&format!("warning: {dangers}"));
+        Ok(())
+    }
+}
+
+/// Asks if the step would lock people out. pachd makes no plans, and the change itself reports any other error.
+pub(crate) async fn require_consent(
+    server: &Server,
+    step: Step,
+    consent: Consent,
+) -> Result<(), Failure> {
+    let effects = match plan(server, step).await {
+        Ok(plan) => plan.effects.unwrap_or_default(),
+        Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
+            return Err(failure_without_code(&status));
+        }
+        Err(_) => return Ok(()),
+    };
+    for warning in &effects.warnings {
+        output::write_stderr_line(&format!("warning: {warning}"));
+    }
+    consent.require_for(&effects)
 }
 
 pub(crate) fn text(effects: &Effects) -> String {

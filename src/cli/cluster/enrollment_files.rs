@@ -131,6 +131,7 @@ impl WriteFiles {
                 .to_owned(),
         );
         lines.extend(commands.iter().map(|command| format!("  {command}")));
+        lines.extend(setup.last_step());
         let json = WrittenJson { id: &self.id, token_id, files: paths, commands: &commands };
         self.remote.output.print(|| output::lines(lines), || json)
     }

@@ -35,6 +35,7 @@ impl ExplicitChanges {
             | EffectKind::ClientLoginsEnd
             | EffectKind::ConnectorLoginsEnd
             | EffectKind::LastAdministratorEnds
+            | EffectKind::ConnectorFails
             | EffectKind::Unspecified => true,
             EffectKind::RoutingBegins
             | EffectKind::RolesStay

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use muster_pachyderm::identity_v2::DeleteIdpConnectorRequest;
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{CountConnectorUsersRequest, CountConnectorUsersResponse};
 use muster_text::escape::escape_line;
 use serde::Serialize;
@@ -9,6 +10,7 @@ use serde::Serialize;
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, request_failure};
+use crate::cluster::effects;
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
@@ -32,11 +34,15 @@ impl Deletion {
         let options = &self.options;
         let server = options.remote.connect_for_plan(invocation).await?;
         let users = count_users(&server, &self.id).await?;
-        let shown = plan_text(&self.id, users);
+        let planned = effects::plan(&server, Step::DeleteConnector(self.id.clone())).await;
+        let planned = planned
+            .map_err(|it| request_failure(&server, "cannot delete the connector at", &it))?;
+        let planned = planned.effects.unwrap_or_default();
+        let shown = plan_text(&self.id, users) + &effects::text(&planned);
         options.show_plan(&shown)?;
 
         if !options.dry_run {
-            if users.leaving + users.remaining > 0 {
+            if users.remaining > 0 || planned.effects.iter().any(|effect| effect.needs_consent) {
                 let current = Box::pin(count_users(&server, &self.id));
                 options
                     .confirm("This will delete the connector", &shown, current, |it| *it == users)

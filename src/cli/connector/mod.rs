@@ -30,7 +30,7 @@ pub(crate) enum Connector {
     /// Create a connector to an upstream identity provider or an LDAP directory.
     Create(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
-    Update(DocumentArgs),
+    Update(stored::Update),
     /// Delete a connector, and end the access of its users who have no other account.
     ///
     /// To change its settings, use `update`, which signs nobody out.
@@ -44,7 +44,7 @@ pub(crate) async fn run(command: Connector, invocation: &Invocation) -> Result<(
         Connector::List(style) => Idp::ListConnector(style),
         Connector::Describe { id, shown } => Idp::GetConnector { id, shown },
         Connector::Create(document) => Idp::CreateConnector(document),
-        Connector::Update(document) => Idp::UpdateConnector(document),
+        Connector::Update(update) => Idp::UpdateConnector(update),
         Connector::Check(check) => {
             return check.run(&Server::open(invocation, ContextKind::Enterprise).await?).await;
         }

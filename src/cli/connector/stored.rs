@@ -1,11 +1,13 @@
 //! Connectors to upstream identity providers.
 
+use clap::Args;
 use muster_identity::protobuf_struct;
 use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, GetIdpConnectorRequest, IdpConnector,
     ListIdpConnectorsRequest, UpdateIdpConnectorRequest,
 };
-use muster_proto::v1::{ConnectorState, ListConnectorStatesRequest};
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{ConnectorState, ConnectorUpdate, ListConnectorStatesRequest};
 use muster_text::escape::escape_line;
 use muster_text::parse_error;
 use serde::Serialize;
@@ -15,6 +17,7 @@ use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
+use crate::cluster::effects::{self, Consent};
 use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::if_implemented;
@@ -42,22 +45,44 @@ pub(crate) async fn create(server: &Server, document: &DocumentArgs) -> Result<(
     Ok(())
 }
 
-pub(crate) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
-    let given = document.read()?;
-    let has_version = given.as_object().is_some_and(|fields| {
-        fields.iter().any(|(key, value)| key.eq_ignore_ascii_case("version") && !value.is_null())
-    });
-    let mut connector = read(given).map_err(parse_failure)?;
-    let id = connector.id.clone();
-    if !has_version {
-        connector.config_version = next_version(server, &id).await.unwrap_or_default();
-    }
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    document: DocumentArgs,
+    /// Accept a connector that fails its check although the stored one works, or that locks out the last administrator.
+    #[arg(long)]
+    force: bool,
+}
 
-    let request = UpdateIdpConnectorRequest { connector: Some(connector) };
-    let response = server.call(server.identity().update_idp_connector(request)).await;
-    response.map_err(|status| failure_without_code(&status))?;
-    server.confirm(&format!("Updated the connector {id}"));
-    Ok(())
+impl Update {
+    pub(crate) async fn run(&self, server: &Server) -> Result<(), Failure> {
+        let given = self.document.read()?;
+        let has_version = given.as_object().is_some_and(|fields| {
+            fields
+                .iter()
+                .any(|(key, value)| key.eq_ignore_ascii_case("version") && !value.is_null())
+        });
+        let mut connector = read(given).map_err(parse_failure)?;
+        let id = connector.id.clone();
+        if !has_version {
+            connector.config_version = next_version(server, &id).await.unwrap_or_default();
+        }
+
+        let config = connector.config.as_ref().filter(|config| !config.fields.is_empty());
+        let update = ConnectorUpdate {
+            id: id.clone(),
+            r#type: connector.r#type.clone(),
+            config: config.map_or_default(|config| protobuf_struct::to_json(config).to_string()),
+        };
+        effects::require_consent(server, Step::UpdateConnector(update), Consent::force(self.force))
+            .await?;
+
+        let request = UpdateIdpConnectorRequest { connector: Some(connector) };
+        let response = server.call(server.identity().update_idp_connector(request)).await;
+        response.map_err(|status| failure_without_code(&status))?;
+        server.confirm(&format!("Updated the connector {id}"));
+        Ok(())
+    }
 }
 
 /// None if the connector cannot be read. The update then fails with the reason.

@@ -32,6 +32,14 @@ impl<T: Copy> Table<T> {
         self.column(heading, |item| cell(item).map_or_default(|value| value.to_string()))
     }
 
+    pub(crate) fn without_empty_columns(mut self) -> Table<T> {
+        let empty = or_dash("");
+        self.columns.retain(|column| {
+            self.items.is_empty() || column.iter().skip(1).any(|cell| *cell != empty)
+        });
+        self
+    }
+
     /// Adds a row that has only its first and its last cell. All columns must exist.
     pub(crate) fn push_note(&mut self, first: &str, last: &str) {
         if let [first_column, others @ .., last_column] = self.columns.as_mut_slice() {

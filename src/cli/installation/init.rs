@@ -51,9 +51,9 @@ pub(crate) struct Init {
     #[arg(long = "proxy", value_name = "IP", value_delimiter = ',')]
     proxies: Vec<IpAddr>,
     /// A bucket such as `s3://BUCKET/PREFIX`, or a directory that all hosts share. Default for a single
-    /// server: a directory on its host.
+    /// server: a directory on its host. On Kubernetes, give a bucket or `none`.
     #[arg(long, value_name = "DESTINATION")]
-    backup_to: Option<Destination>,
+    backup_to: Option<BackupChoice>,
     /// File with lines `NAME=value` for all replicas, such as the credentials of the bucket.
     #[arg(long, value_name = "FILE")]
     environment_file: Option<PathBuf>,
@@ -83,6 +83,21 @@ pub(crate) struct Init {
     out: PathBuf,
     #[command(flatten)]
     kubernetes: KubernetesOptions,
+}
+
+/// None for the word `none`.
+#[derive(Clone, Debug)]
+struct BackupChoice(Option<Destination>);
+
+impl std::str::FromStr for BackupChoice {
+    type Err = <Destination as std::str::FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<BackupChoice, Self::Err> {
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(BackupChoice(None));
+        }
+        Ok(BackupChoice(Some(text.parse()?)))
+    }
 }
 
 enum Platform<'a> {
@@ -127,12 +142,21 @@ impl Init {
 
     fn platform(&self) -> Result<Platform<'_>, &'static str> {
         if !self.kubernetes.kubernetes {
+            if let Some(BackupChoice(None)) = self.backup_to {
+                return Err("on hosts, --backup-to must be a bucket or a directory");
+            }
             return self.site().map(Platform::Hosts);
+        }
+        if self.backup_to.is_none() {
+            return Err(
+                "on Kubernetes, give --backup-to with a bucket, or --backup-to none: without backups, a \
+                 deleted namespace loses all locks, policies and history",
+            );
         }
         let new = NewInstallation {
             options: &self.kubernetes,
             url: &self.url,
-            backup_to: self.backup_to.as_ref(),
+            backup_to: self.destination(),
         };
         new.check()?;
         Ok(Platform::Kubernetes(new))
@@ -251,8 +275,12 @@ impl Init {
         Ok(())
     }
 
+    fn destination(&self) -> Option<&Destination> {
+        self.backup_to.as_ref()?.0.as_ref()
+    }
+
     fn backup_destination(&self) -> Result<String, Failure> {
-        let folder = match &self.backup_to {
+        let folder = match self.destination() {
             None => return Ok(BACKUP_FOLDER.to_owned()),
             Some(Destination::Folder(folder)) => files::absolute(folder)?,
             Some(bucket @ Destination::Bucket { .. }) => return Ok(bucket.to_string()),
@@ -269,7 +297,7 @@ impl Init {
     /// The server takes a missing folder for a share that is not mounted. If this fails, the server
     /// probably runs on another host, and says there what it lacks.
     fn create_backup_folder(&self) {
-        if let Some(Destination::Folder(folder)) = &self.backup_to {
+        if let Some(Destination::Folder(folder)) = self.destination() {
             let _on_another_host = fs::DirBuilder::new().mode(0o700).create(folder);
         }
     }

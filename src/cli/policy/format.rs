@@ -106,6 +106,7 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
         .column("PENDING", |(_, status)| sample::total(status.pending.as_ref()))
         .column("DRIFT", |(_, status)| sample::total(status.drifted.as_ref()))
         .column("ENDS", |(policy, _)| end_text(policy))
+        .column("IN FILES", |(policy, _)| if policy.declared { "yes" } else { "no" })
         .text_or("no policies")
 }
 
@@ -143,6 +144,11 @@ pub(crate) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String
     let mut lines = vec![("name", policy.name.clone())];
     lines.extend(fields(&policy));
     lines.extend([
+        (
+            "in files",
+            if policy.declared { "yes, so muster apply undoes other changes" } else { "no" }
+                .to_owned(),
+        ),
         ("changed", ago(status.updated_at.as_ref(), now)),
         ("changed by", or_dash(&status.updated_by)),
         ("selects", sample::text(status.clusters.as_ref())),

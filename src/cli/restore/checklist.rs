@@ -198,8 +198,17 @@ pub(super) fn steps(status: &RestoreStatus) -> Vec<Step> {
         );
         steps.push(Step::new(text, vec!["muster doctor".to_owned()]));
     }
+    let withheld = status.newer_backup.iter().flat_map(|newer| &newer.withheld_roles);
+    let grants: Vec<String> = withheld.map(|it| it.command.clone()).collect();
+    if !grants.is_empty() {
+        steps.push(Step::new(
+            "The newer backup lacks these roles at Muster, so the restore has not given them back. Grant those \
+             that were removed by mistake.",
+            grants,
+        ));
+    }
     steps.push(Step::new(
-        "Repeat the other lost changes, such as removed roles. Muster cannot list them, but the \
+        "Repeat the other lost changes, such as new roles. Muster cannot list them, but the \
          runbook says where to find them.",
         vec!["muster help runbook after-a-restore".to_owned()],
     ));

@@ -98,12 +98,20 @@ fn carried_over(newer: Option<&NewerBackup>) -> Vec<(&'static str, String)> {
     };
     let root_token = if newer.has_new_root_token { "that of the newer backup" } else { "" };
 
+    let withheld: Vec<String> = newer
+        .withheld_roles
+        .iter()
+        .map(|it| format!("{} ({})", it.principal, it.roles.join(", ")))
+        .collect();
+
     let mut lines = vec![
         ("newer backup", source),
         ("problem", newer.problem.clone()),
         ("locked users", newer.locked_users.join(", ")),
         ("revoked robot tokens", newer.robots.join(", ")),
         ("revoked enrollment tokens", newer.enrollment_tokens.join(", ")),
+        ("withheld roles", withheld.join(", ")),
+        ("returning policies", newer.returning_policies.join(", ")),
         ("root token", root_token.to_owned()),
     ];
     lines.retain(|(_, value)| !value.is_empty());
@@ -147,6 +155,15 @@ struct NewerBackupJson<'a> {
     enrollment_tokens: &'a [String],
     has_new_root_token: bool,
     problem: &'a str,
+    withheld_roles: Vec<WithheldRolesJson<'a>>,
+    returning_policies: &'a [String],
+}
+
+#[derive(Serialize)]
+struct WithheldRolesJson<'a> {
+    principal: &'a str,
+    roles: &'a [String],
+    command: &'a str,
 }
 
 #[derive(Serialize)]
@@ -178,6 +195,16 @@ pub(super) fn status_json(status: &RestoreStatus) -> StatusJson<'_> {
         suspended_robots: &status.suspended_robots,
         suspended_enrollment_tokens: &status.suspended_enrollment_tokens,
         newer_backup: status.newer_backup.as_ref().map(|newer| NewerBackupJson {
+            withheld_roles: newer
+                .withheld_roles
+                .iter()
+                .map(|it| WithheldRolesJson {
+                    principal: &it.principal,
+                    roles: &it.roles,
+                    command: &it.command,
+                })
+                .collect(),
+            returning_policies: &newer.returning_policies,
             name: &newer.name,
             locked_users: &newer.locked_users,
             robots: &newer.robots,
@@ -314,7 +341,7 @@ mod tests {
                log says why it cannot join.
                  muster doctor
 
-            10. Repeat the other lost changes, such as removed roles. Muster cannot list them, but the runbook
+            10. Repeat the other lost changes, such as new roles. Muster cannot list them, but the runbook
                says where to find them.
                  muster help runbook after-a-restore
 

@@ -12,6 +12,7 @@ use muster_text::go_duration;
 use muster_views::enrollment::{ended_tokens_text, token_names};
 use muster_views::management::lock_state;
 use muster_views::urgency;
+use muster_views::users::LAST_ADMINISTRATOR;
 use muster_views::users::{absence_text, account_name};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -142,6 +143,9 @@ impl UserArgs {
             );
             suggest_address(&server, self.user.get()).await;
         }
+        if person.is_last_administrator {
+            output::write_stderr_line(&format!("warning: {LAST_ADMINISTRATOR}"));
+        }
         let user = self.user.get();
         self.remote.output.print(
             || {
@@ -173,6 +177,9 @@ impl UserArgs {
         }
         if let Some(ended) = ended_tokens_text(&done.ended_enrollment_tokens) {
             output::write_stderr_line(&format!("warning: {ended}"));
+        }
+        if done.was_last_administrator {
+            output::write_stderr_line(&format!("warning: {LAST_ADMINISTRATOR}"));
         }
         if done.keys_withdrawn {
             output::write_stderr_line(
@@ -387,6 +394,9 @@ fn description(found: &DescribeLockResponse) -> String {
     if status.lock.is_some() && lock.unlocked_at.is_none() {
         lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
         lines.extend(muster_views::management::lock_fields(&lock));
+    }
+    if found.released_at.is_some() {
+        lines.push(("released", whole_seconds(found.released_at.as_ref())));
     }
     lines.push(("clusters", clusters_text(&status)));
 

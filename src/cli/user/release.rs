@@ -2,11 +2,12 @@
 
 use clap::Args;
 use muster_proto::v1::{
-    AccessRow, ReleaseFromLockRequest, UserLock, WithdrawRolesRequest, WithdrawRolesResponse,
+    ReleaseFromLockRequest, UserLock, WithdrawRolesRequest, WithdrawRolesResponse,
 };
 use muster_state::auth::user_name::UserName;
 use muster_views::review::source_text;
 use muster_views::shell::quote;
+use muster_views::users::role_fate;
 use serde::Serialize;
 
 use super::locks::{LockJson, lock_json};
@@ -73,9 +74,8 @@ impl Release {
                 change.confirm("This cannot be undone")?;
             }
             gaps = Box::pin(change.carry_out()).await?;
-            text = released_text(&self.user, &plan.lock)
+            text = offboarded_text(&self.user, &plan.lock)
                 + &withdrawal::table(&withdrawal::outcomes(&plan, &gaps));
-            self.mention_one_time_codes();
         }
 
         let clusters = withdrawal::outcomes(&plan, &gaps);
@@ -123,6 +123,11 @@ impl Release {
     }
 }
 
+fn offboarded_text(name: &str, lock: &str) -> String {
+    let state = if lock.is_empty() { "without roles" } else { "locked" };
+    format!("{name} is released, and stays {state} until its next owner signs in\n")
+}
+
 fn released_text(name: &str, lock: &str) -> String {
     if lock.is_empty() {
         return format!("{name} is released\n");
@@ -131,19 +136,12 @@ fn released_text(name: &str, lock: &str) -> String {
 }
 
 fn plan_text(plan: &WithdrawRolesResponse) -> String {
-    let fate = |row: &AccessRow| {
-        if plan.is_same_person || (!plan.successor.is_empty() && row.source == "person") {
-            format!("goes to {}", plan.successor)
-        } else {
-            "ends".to_owned()
-        }
-    };
     let table = Table::of(&plan.rows)
         .column("ROLE", |it| &it.role)
         .column("ON", |it| &it.resource)
         .column("CLUSTER", |it| &it.cluster)
         .column("GIVEN BY", source_text)
-        .column("CHANGE", fate)
+        .column("CHANGE", |it| role_fate(plan, it))
         .text_or("Muster knows of no role of this address.");
     table + &plan.effects.as_ref().map_or_default(effects::text)
 }

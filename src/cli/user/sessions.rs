@@ -1,13 +1,18 @@
 //! `muster user session …`: the browser sessions at the built-in identity provider.
 
+use std::time::Duration;
+
 use clap::{ArgGroup, Args, Subcommand};
-use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
+use muster_proto::v1::{
+    BrowserSession, DescribeLockRequest, ListSessionsRequest, RevokeSessionsRequest,
+};
 use muster_state::auth::user_name::UserName;
 use prost_types::Timestamp;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::client::connect::Invocation;
+use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::{ago, in_future, whole_seconds};
 use crate::format::table::Table;
@@ -154,12 +159,61 @@ struct EndedJson {
     ended: u64,
 }
 
+/// Agents confirm within a second, unless they are away.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Says what has happened to the user's tokens in the clusters, as far as the caller may know.
+async fn report_clusters(server: &Server, user: &str, id_tokens_stay: bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    let status = loop {
+        let request = DescribeLockRequest { user: user.to_owned() };
+        let found = server.call(server.management().describe_lock(request)).await;
+        let status = found.ok().and_then(|it| it.status).unwrap_or_default();
+        if status.pending == 0 || Instant::now() >= deadline {
+            break status;
+        }
+        sleep(Duration::from_millis(200)).await;
+    };
+    if status.confirmed > 0 {
+        output::write_stderr_line(&format!(
+            "{} cluster(s) have revoked the user's tokens",
+            status.confirmed
+        ));
+    }
+    if status.unmanaged > 0 {
+        output::write_stderr_line(&format!(
+            "the user's tokens stay valid in {} cluster(s) without an agent",
+            status.unmanaged
+        ));
+    }
+
+    let mut causes = Vec::new();
+    let late = status.pending + status.unreachable;
+    if late > 0 {
+        causes.push(format!(
+            "{late} cluster(s) have not confirmed it, and catch up when their agents return"
+        ));
+    }
+    if id_tokens_stay {
+        causes.push(
+            "an earlier ID token can still sign in to a cluster: an administrator ends it with this command, \
+             or before an upgrade is finalized with muster user lock and unlock".to_owned(),
+        );
+    }
+    if causes.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::new("the user is not signed out everywhere").exit(Exit::Degraded);
+    Err(causes.into_iter().fold(failure, Failure::cause))
+}
+
 impl Revoke {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let is_for_user = self.user.is_some();
         let named = self.ids.len();
-        let request = RevokeSessionsRequest { ids: self.ids, user: self.user.unwrap_or_default() };
+        let user = self.user.unwrap_or_default();
+        let request = RevokeSessionsRequest { ids: self.ids, user: user.clone() };
         let response = server.call(server.provider().revoke_sessions(request)).await;
         let response = response
             .map_err(|status| request_failure(&server, "cannot end sessions at", &status))?;
@@ -190,6 +244,9 @@ impl Revoke {
             return Err(Failure::new("not every ID has matched a session of its own")
                 .hint("muster user session list shows the IDs")
                 .exit(Exit::Degraded));
+        }
+        if response.signs_out_of_clusters {
+            return report_clusters(&server, &user, response.id_tokens_stay).await;
         }
         if response.number + response.tokens + response.refresh_tokens == 0 {
             return Err(Failure::new("no session matches")

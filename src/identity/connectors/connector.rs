@@ -43,6 +43,7 @@ struct Inner {
     unknown_keys: Vec<String>,
     /// Whether it has real users, whose addresses and groups another connector could also assert.
     shares_namespace: bool,
+    id_source: String,
 }
 
 /// What a login must prove beyond the password.
@@ -86,6 +87,7 @@ impl Connector {
         config: &Value,
         options: &ConnectorOptions,
     ) -> Result<Connector, ConnectorConfigError> {
+        let id_source = super::id_source(kind, config);
         let kind = ConnectorType::parse(kind)
             .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
         let mut faults = ignored_restrictions::without_value(kind, config);
@@ -106,6 +108,7 @@ impl Connector {
         faults.extend(open_to_everybody(&method, &restrictions));
 
         let connector = Connector(Arc::new(Inner {
+            id_source,
             method,
             second_factor,
             restrictions,
@@ -157,6 +160,11 @@ impl Connector {
 
     pub(super) fn lacks_group_prefix(&self) -> bool {
         self.source().has_groups() && !self.0.restrictions.has_group_prefix()
+    }
+
+    /// Changes if the connector may give people new IDs.
+    pub fn id_source(&self) -> &str {
+        &self.0.id_source
     }
 
     /// Whether it admits addresses that its provider calls unverified.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use muster_log::{Absence, DirectoryServer};
 use muster_state::LogTime;
+use muster_state::directory::findings::is_absent;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::connector_type::ConnectorType;
@@ -139,6 +140,8 @@ pub struct KnownAccount {
     /// Login names and aliases. Accounts from earlier releases have none.
     pub other_names: Vec<String>,
     pub groups: Vec<String>,
+    /// Where a poll has last seen the entry. Empty if the user is already known to be absent.
+    pub dn: String,
 }
 
 impl KnownAccount {
@@ -147,6 +150,7 @@ impl KnownAccount {
         KnownAccount {
             other_names: account.other_names.clone(),
             groups: account.groups.clone(),
+            dn: if is_absent(account) { String::new() } else { account.entry_dn.clone() },
             user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }
                 .to_owned(),
             email: current_address(account).map_or_default(|address| address.email.clone()),
@@ -172,7 +176,7 @@ pub enum AccountStatus {
         email: String,
         groups: Option<Vec<String>>,
     },
-    /// The groups of this user cannot be read, but other users' groups may still be readable.
+    /// The entry or the groups of this user cannot be read, which says nothing about other users.
     Unknown(ConnectorError),
 }
 
@@ -181,6 +185,7 @@ pub enum AccountStatus {
 pub struct EntryFacts {
     /// Its ID, if `idAttr` is one that never changes.
     pub stable_id: Option<String>,
+    pub dn: String,
     /// When the server has last changed it.
     pub changed: Option<LogTime>,
     /// The search account cannot see whether it is disabled.

@@ -13,6 +13,7 @@ mod crowd;
 pub mod directory;
 mod error;
 mod faults;
+mod id_source;
 mod ignored_restrictions;
 mod interface;
 pub mod job;
@@ -39,6 +40,7 @@ pub use self::config_object::{UNKNOWN_KEY, parse_config};
 pub use self::connector::Connector;
 pub use self::error::{ConnectorConfigError, ConnectorError};
 pub use self::faults::ConnectorSet;
+pub use self::id_source::{NEW_IDS, id_source};
 pub use self::ignored_restrictions::restrictions_beside_config;
 use self::interface::LoginMethod;
 pub use self::interface::{

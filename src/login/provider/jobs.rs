@@ -130,6 +130,7 @@ impl Provider {
             ..RedeemCode::default()
         };
         let issue = IssueCode {
+            id_source: String::new(),
             code_digest: code_digest.into(),
             grant: Some(grant),
             redirect_uri: NO_REDIRECT.to_owned(),

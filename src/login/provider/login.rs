@@ -11,6 +11,7 @@ use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
+use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
@@ -428,7 +429,7 @@ impl Provider {
             &browser.origin,
         );
         view.check_denial(request, "", inheritance.await)?;
-        self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &browser.origin).await;
+        self.extend_lock(&grant.connector_id, grant.person.as_ref(), &browser.origin).await;
 
         // A device already has its code, so the redirect contains none.
         let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
@@ -438,7 +439,13 @@ impl Provider {
             let digest = token_digest(&code).to_vec();
             (code, digest, String::new())
         };
+        let id_source = if view.state.has(Feature::IdSources) {
+            self.id_source(view, &grant.connector_id)
+        } else {
+            String::new()
+        };
         let command = IssueCode {
+            id_source,
             code_digest: digest.into(),
             grant: Some(grant),
             redirect_uri: request.redirect_uri.clone(),

@@ -62,7 +62,7 @@ impl Provider {
         inheritance.await.map_err(|_| {
             TokenError::InvalidGrant("the user's new address has another person's roles")
         })?;
-        self.extend_lock(view, &grant.connector_id, person.as_ref(), request.origin).await;
+        self.extend_lock(&grant.connector_id, person.as_ref(), request.origin).await;
         let command = RefreshGrant { grant_id, generation, client_id: client.id.clone(), person };
         // The identity provider may have replaced its own refresh token, so the new one must be
         // stored even if the deadline has almost passed.

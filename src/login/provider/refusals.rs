@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use muster_actors::audit::LoginProblem;
+use muster_actors::management::HandOverAddress;
 use muster_identity::connectors::{ConnectorError, INHERITED_ROLES};
-use muster_log::{Grant, Person, RecordRefusal};
-use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
+use muster_log::{Grant, Internal, Person, RecordRefusal};
+use muster_replica::{ATTEMPT_TIMEOUT, Call, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
+use muster_state::provider::inheritance::{AddressClaim, Claimant};
 use tokio::time::Instant;
 
 use super::{BrowserContext, Provider, ProviderView};
@@ -34,7 +36,14 @@ impl Provider {
             .then_some("the e-mail address of the user is not verified")
     }
 
-    /// Denies the next owner of an address until an administrator has decided about its roles.
+    /// Empty if the connector cannot be opened, in which case the login fails anyway.
+    pub(super) fn id_source(&self, view: &ProviderView, connector: &str) -> String {
+        let record = view.state.identity().connectors().get(connector);
+        let opened = record.and_then(|record| self.0.server.open_connector(record));
+        opened.map_or_default(|it| it.id_source().to_owned())
+    }
+
+    /// Denies the next owner of an address while it has roles, and otherwise hands the address over.
     pub(super) async fn check_inheritance(
         &self,
         view: &ProviderView,
@@ -43,15 +52,38 @@ impl Provider {
         origin: &CallOrigin,
     ) -> Result<(), ConnectorError> {
         let Some(person) = person.filter(|it| it.email_verified) else { return Ok(()) };
-        if !view.state.people().would_inherit_roles(connector, person, view.now) {
-            return Ok(());
+        let id_source = self.id_source(view, connector);
+        let claimant = Claimant::of_login(connector, &id_source, person);
+        let denial = || RecordRefusal {
+            email: person.email.clone(),
+            is_heir: true,
+            ..RecordRefusal::default()
+        };
+        match view.state.people().judge_claim(&claimant, view.now) {
+            AddressClaim::Undisputed => Ok(()),
+            AddressClaim::Locked => {
+                self.send_refusal(denial(), origin).await;
+                Ok(())
+            }
+            AddressClaim::Denied => {
+                let resource = format!("login at {connector}: user:{}", person.email);
+                self.0.server.auditor.report_login(LoginProblem::InheritedRoles, origin, resource);
+                self.send_refusal(denial(), origin).await;
+                Err(ConnectorError::Denied(INHERITED_ROLES))
+            }
+            AddressClaim::HandedOver(command) => {
+                let call = Call::internal(Internal::AuthServer, Instant::now() + ATTEMPT_TIMEOUT);
+                if let Err(error) =
+                    self.0.server.management.send(call, HandOverAddress(*command)).await
+                {
+                    tracing::warn!(%error, email = person.email, "cannot give an address to its new owner");
+                    return Err(ConnectorError::Denied(INHERITED_ROLES));
+                }
+                // Agents revoke the tokens of the address a last time, which must happen before the heir gets one.
+                tokio::time::sleep(HANDOVER_DELAY).await;
+                Ok(())
+            }
         }
-        let resource = format!("login at {connector}: user:{}", person.email);
-        self.0.server.auditor.report_login(LoginProblem::InheritedRoles, origin, resource);
-        let email = person.email.clone();
-        let refusal = RecordRefusal { email, is_heir: true, ..RecordRefusal::default() };
-        self.send_refusal(refusal, origin).await;
-        Err(ConnectorError::Denied(INHERITED_ROLES))
     }
 
     /// Ends single sign-on for an account. The request is refused anyway, so a failure is only logged.
@@ -90,13 +122,14 @@ impl Provider {
     /// If a lock knows only the address or only the account of this login, it is told the other.
     pub(super) async fn extend_lock(
         &self,
-        view: &ProviderView,
         connector: &str,
         person: Option<&Person>,
         origin: &CallOrigin,
     ) {
         let account = AccountRef::new(connector, person);
-        let locks = view.state.management().locks();
+        // `check_inheritance` may have changed the locks since the request's read.
+        let state = self.0.server.reader.local();
+        let locks = state.management().locks();
         let is_address_locked = locks.is_locked(&principal_of(person));
         let is_news =
             if locks.is_account_locked(account) { !is_address_locked } else { is_address_locked };

@@ -206,6 +206,7 @@ impl Provider {
             user_id: key.user_id.to_owned(),
             entry_id: owner.entry_id.clone(),
             address: email,
+            dn: String::new(),
         })
     }
 

@@ -98,8 +98,11 @@ impl ReplicatedCommand for ModifyRoleBinding {
         if !roles.is_empty() && auth.bindings.size() >= limits::BINDINGS_MAX {
             return Err(rejection::too_many("role bindings", limits::BINDINGS_MAX));
         }
+        if !roles.is_empty() {
+            state.require_grantable(&self.principal, caller)?;
+        }
 
-        auth.bindings.set(&resource, &self.principal, roles);
+        state.auth.bindings.set(&resource, &self.principal, roles);
         Ok(())
     }
 }

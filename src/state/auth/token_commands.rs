@@ -21,6 +21,15 @@ use crate::rpcs::{self, Rpc};
 use crate::secret::{self, Digest};
 use crate::{LogTime, State, limits, owner, rejection};
 
+fn audited_token(state: &State, owner: &str, digest: &[u8]) -> String {
+    match Digest::try_from(digest) {
+        Ok(digest) if state.has(Feature::AuditedTokenIds) => {
+            format!("token of {owner} (ID {})", super::tokens::id_of(&digest))
+        }
+        Ok(_) | Err(_) => format!("token of {owner}"),
+    }
+}
+
 /// Issues a token for a robot. The robot need not exist.
 impl ReplicatedCommand for IssueRobotToken {
     type Owner = owner::Session;
@@ -31,8 +40,8 @@ impl ReplicatedCommand for IssueRobotToken {
     const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = true;
 
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("token of {}", robot_principal(self)))
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        Some(audited_token(state, &robot_principal(self), &self.token_digest))
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {
@@ -95,7 +104,7 @@ impl ReplicatedCommand for RevokeToken {
         if let Ok(digest) = Digest::try_from(self.token_digest.as_ref())
             && let Some(token) = state.auth.tokens.get(&digest)
         {
-            return Some(format!("token of {}", token.subject));
+            return Some(audited_token(state, &token.subject, &digest));
         }
         Some("no known token".to_owned())
     }

@@ -35,6 +35,8 @@ pub enum GapKind {
     ScimRefused,
     /// Entries do not show whether they are disabled.
     StateUnreadable,
+    /// The directory cannot say whether entries exist.
+    UncheckedAccounts,
     /// A limit has displaced accounts whose users may still have tokens.
     AccountsDisplaced,
     /// Accounts match no active SCIM user.
@@ -92,12 +94,21 @@ impl DirectoryView<'_> {
             }
             Protocol::Scim(_) => {}
             Protocol::Ldap => {
-                let unreadable = status.unreadable.clone().filter(|sample| sample.total > 0);
-                gaps.extend(unreadable.map(|sample| Gap {
-                    kind: GapKind::StateUnreadable,
-                    total: sample.total,
-                    subjects: sample.addresses,
-                }));
+                let samples = [
+                    (GapKind::StateUnreadable, &status.unreadable),
+                    (GapKind::UncheckedAccounts, &status.unchecked),
+                ];
+                for (kind, sample) in samples {
+                    if let Some(sample) = sample
+                        && sample.total > 0
+                    {
+                        gaps.push(Gap {
+                            kind,
+                            total: sample.total,
+                            subjects: sample.addresses.clone(),
+                        });
+                    }
+                }
             }
         }
 

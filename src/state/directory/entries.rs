@@ -6,6 +6,7 @@ use super::AccountHandler;
 use crate::auth::user_name::{UserName, check_user};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address};
+use crate::level::Feature;
 use crate::time::TICK;
 use crate::{LogTime, limits};
 
@@ -19,6 +20,11 @@ impl AccountHandler<'_> {
         }
 
         account.entry_id.clone_from(&change.entry_id);
+        if self.entry.has(Feature::EntryPlaces)
+            && (1..=limits::TEXT_BYTES_MAX).contains(&change.dn.len())
+        {
+            account.entry_dn.clone_from(&change.dn);
+        }
         // An address that a colleague still has is a typing error, and must not make them one person.
         let is_free = !self.has_present_holder(connector, &name);
         let has_moved = is_free && move_to(&mut account, &change.address, self.entry.time);

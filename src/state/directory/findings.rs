@@ -298,10 +298,19 @@ fn note_coverage(
         note_server(status, &DirectoryServer { name, is_first: server.is_first }, asked);
     }
     if let Some(sample) = &result.unreadable {
-        let addresses = sample.addresses.iter().take(limits::SAMPLED_ACCOUNTS_MAX);
-        let addresses = addresses.map(|it| sanitized(it, limits::PRINCIPAL_BYTES_MAX)).collect();
-        status.unreadable = Some(AccountSample { total: sample.total, addresses });
+        status.unreadable = Some(bounded(sample));
     }
+    if let Some(sample) = &result.unchecked
+        && entry.has(Feature::EntryPlaces)
+    {
+        status.unchecked = Some(bounded(sample));
+    }
+}
+
+fn bounded(sample: &AccountSample) -> AccountSample {
+    let addresses = sample.addresses.iter().take(limits::SAMPLED_ACCOUNTS_MAX);
+    let addresses = addresses.map(|it| sanitized(it, limits::PRINCIPAL_BYTES_MAX)).collect();
+    AccountSample { total: sample.total, addresses }
 }
 
 fn finish_round(status: &mut DirectoryStatus, result: &RoundResult) {

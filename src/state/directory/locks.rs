@@ -200,6 +200,10 @@ impl AccountHandler<'_> {
         if !lock.connector_id.is_empty() {
             return self.yield_address_to(AccountRef::of_id(&account), user);
         }
+        // The account may belong to the next owner, who must only wait.
+        if self.management.offboardings.active(user).is_some() {
+            return;
+        }
 
         let stored_account = self.accounts().stored_account(AccountRef::of_id(&account));
         let is_connector_new_to_lock =

@@ -58,6 +58,9 @@ impl State {
         if gains(Feature::ClusterLogins) {
             self.people_handler().assume_cluster_logins();
         }
+        if gains(Feature::Offboardings) {
+            self.people_handler().protect_released_addresses();
+        }
     }
 
     /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still

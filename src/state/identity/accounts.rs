@@ -176,7 +176,7 @@ impl User {
     }
 
     /// Whether the user has any spelling of this principal.
-    pub(crate) fn has_name(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|known| UserName::are_same(known, name))
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod failures;
 pub mod history;
 mod license_delivery;
 pub mod locks;
+pub mod offboardings;
 pub mod policies;
 pub(crate) mod policy_changes;
 mod policy_index;
@@ -58,7 +59,8 @@ use crate::{LogTime, State, limits};
 
 /// The access rule of the commands that decide about roles in managed clusters. The caller of such
 /// a command can become an administrator of these clusters.
-const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);
+pub(crate) const ADMINISTRATOR: AccessRule =
+    AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);
 
 #[derive(Clone, Debug, Default)]
 pub struct Management {
@@ -74,6 +76,7 @@ pub struct Management {
     pub(crate) policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,
     pub(super) locks: Locks,
+    pub(crate) offboardings: offboardings::Offboardings,
     pub(crate) users: KnownUsers,
     announced_ca: Option<AnnouncedCa>,
     access_reports: AccessReports,
@@ -114,6 +117,10 @@ impl Management {
 
     pub fn locks(&self) -> &Locks {
         &self.locks
+    }
+
+    pub fn offboardings(&self) -> &offboardings::Offboardings {
+        &self.offboardings
     }
 
     pub fn users(&self) -> &KnownUsers {

@@ -367,6 +367,14 @@ impl ReplicatedCommand for SetAccessPolicy {
             return Ok(());
         }
 
+        let stored_policy = state.management.policies.get(&policy.definition.name);
+        let stored_principals = stored_policy.map_or(&[][..], |it| &it.definition.principals);
+        for added in
+            policy.definition.principals.iter().filter(|it| !stored_principals.contains(it))
+        {
+            state.require_grantable(added, caller)?;
+        }
+
         let policies = &mut state.management.policies;
         let stored_policy = policies.get(&policy.definition.name);
         if stored_policy.is_some_and(|stored| stored.definition == policy.definition) {

@@ -52,6 +52,7 @@ impl Management {
                 }),
             )
             .chain(chunks!(history_parts: self.history.parts()))
+            .chain(chunks!(offboardings: self.offboardings.iter().cloned()))
             .map(Kind::Management)
     }
 
@@ -69,6 +70,7 @@ impl Management {
             + self.policies.iter().count()
             + self.enrollment_tokens.iter().count()
             + self.locks.iter().count()
+            + self.offboardings.iter().count()
             + self.users.iter().count()
     }
 
@@ -89,6 +91,7 @@ impl Management {
             declared,
             history,
             history_parts,
+            offboardings,
         } = records;
 
         if let Some(counters) = counters {
@@ -118,6 +121,9 @@ impl Management {
         }
         for lock in locks {
             self.locks.set(lock);
+        }
+        for offboarding in offboardings {
+            self.offboardings.set(offboarding);
         }
         for part in access_parts {
             self.access_reports.add(part);

@@ -121,7 +121,11 @@ impl AgentHandler<'_> {
         if !self.entry.has(Feature::OwnRows) {
             self.keep_orphaned_locks_at_level_12(id);
         }
-        if self.management.clusters.get(id).is_some() {
+        if self.management.clusters.get(id).is_some()
+            && self.entry.has(Feature::TokensEndWithClusters)
+        {
+            self.management.enrollment_tokens.retain(|token| token.cluster != id);
+        } else if self.management.clusters.get(id).is_some() {
             self.management.enrollment_tokens.delete_used_reusable(id, None);
         }
         self.management.clusters.remove(id);

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use muster_hooks::mutant;
-use muster_log::{LostTime, RecordRollback, Rejection};
+use muster_log::{LostTime, RecordRollback, Rejection, RestoreCause};
 use muster_types::v1::SyncRevisions;
 use prost::Message as _;
 
@@ -124,6 +124,15 @@ impl ReplicatedCommand for RecordRollback {
                 carried_over.encoded_len(),
                 limits::CARRIED_OVER_BYTES_MAX,
             )?;
+        }
+        // A group that continues from a survivor has had no rollback, and only records what it has taken.
+        if state.has(Feature::WithheldRoles)
+            && state.quarantine.cause() == Some(RestoreCause::Survivor)
+            && self.seen_us.is_empty()
+            && let Some(carried_over) = &self.carried_over
+        {
+            state.quarantine.set_carried_over(carried_over.clone());
+            return Ok(());
         }
         // Another witness may have been faster.
         if !state.agents().is_rollback_shown_by(self) {

@@ -78,7 +78,8 @@ impl PeopleHandler<'_> {
         account: &Account,
         grant: &Grant,
     ) -> BTreeMap<String, LogTime> {
-        let earlier = account.other_tokens().filter(|(_, issued)| self.may_cluster_accept(*issued));
+        let earlier =
+            account.other_tokens().filter(|(_, issued)| self.people().may_cluster_accept(*issued));
         let clients = audience(&grant.client_id, &grant.scopes);
         earlier.chain(clients.map(|client| (client.to_owned(), self.entry.time))).collect()
     }
@@ -89,40 +90,48 @@ impl PeopleHandler<'_> {
     pub(super) fn withdraw_keys_of(&mut self, user: &User) -> bool {
         let mut has_withdrawn = false;
         for key_use in KeyUse::ALL {
-            let accounts = self.accounts_with_tokens_of(user).into_iter();
-            let recorded = accounts.map(|account| self.last_cluster_token(account, key_use)).max();
-            let issued = self.identity.keys(key_use).last_published_use(recorded);
-            if issued.is_some_and(|issued| self.may_cluster_accept(issued)) {
+            let accounts = if self.entry.has(Feature::People) {
+                self.accounts().accounts_of(user)
+            } else {
+                self.accounts_with_tokens_at_level_4(user)
+            };
+            if self.people().may_have_signed_for(&accounts, key_use) {
                 self.identity.keys_mut(key_use).withdraw(self.entry.time);
                 has_withdrawn = true;
             }
         }
         has_withdrawn
     }
+}
 
-    /// The accounts whose ID tokens may name the user.
-    fn accounts_with_tokens_of(&self, user: &User) -> Vec<&Account> {
-        if !self.entry.has(Feature::People) {
-            return self.accounts_with_tokens_at_level_4(user);
-        }
-        self.accounts().accounts_of(user)
+impl People<'_> {
+    /// Whether a cluster may accept an ID token that the user with this principal has got.
+    pub fn may_have_id_token(self, name: &str) -> bool {
+        let accounts = self.accounts().accounts_of(&self.find_user(name));
+        KeyUse::ALL.into_iter().any(|key_use| self.may_have_signed_for(&accounts, key_use))
+    }
+
+    fn may_have_signed_for(self, accounts: &[&Account], key_use: KeyUse) -> bool {
+        let recorded =
+            accounts.iter().map(|account| self.last_cluster_token(account, key_use)).max();
+        let issued = self.identity.keys(key_use).last_published_use(recorded);
+        issued.is_some_and(|issued| self.may_cluster_accept(issued))
     }
 
     /// When the account last got an ID token with this key that a cluster accepts. The
     /// applications' key has signed such a token only before an upgrade, or before a cluster
     /// adopted the client.
-    fn last_cluster_token(&self, account: &Account, key_use: KeyUse) -> LogTime {
+    fn last_cluster_token(self, account: &Account, key_use: KeyUse) -> LogTime {
         if key_use == KeyUse::Clusters {
             return account.cluster_key_token();
         }
-        let adopted =
-            account.other_tokens().filter(|(client, _)| self.people().is_for_cluster(client, &[]));
+        let adopted = account.other_tokens().filter(|(client, _)| self.is_for_cluster(client, &[]));
         adopted.map(|(_, issued)| issued).fold(account.cluster_token(), LogTime::max)
     }
 
     /// Whether an ID token issued at this time may still be valid at a cluster whose clock is
     /// behind.
-    fn may_cluster_accept(&self, issued: LogTime) -> bool {
+    fn may_cluster_accept(self, issued: LogTime) -> bool {
         self.entry.time
             <= self.management.id_token_expiry(self.identity, issued) + limits::CLUSTER_CLOCK_MARGIN
     }

@@ -11,6 +11,7 @@ mod forgotten_accounts;
 mod handover;
 mod id_tokens;
 mod locking;
+pub mod offboarding;
 pub(crate) mod sessions;
 mod token_commands;
 mod unlocking;

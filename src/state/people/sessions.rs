@@ -94,13 +94,19 @@ impl ReplicatedCommand for EndSessions {
         has_ended_session || !self.user.is_empty()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<SessionsEnded, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<SessionsEnded, Rejection> {
         state.require(Feature::SignInRecords)?;
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         if self.ids.len() > limits::SESSIONS_ENDED_AT_ONCE_MAX {
             return Err(rejection::too_many("sessions", limits::SESSIONS_ENDED_AT_ONCE_MAX));
         }
 
+        // A new key also ends the ID tokens of others, so a user without a role must not cause one.
+        let is_by_administrator = !matches!(caller, Principal::Internal(_));
+        if state.has(Feature::SignedOutIdTokens) && is_by_administrator && !self.user.is_empty() {
+            let user = state.people().find_user(&self.user);
+            state.people_handler().withdraw_keys_of(&user);
+        }
         Ok(end_named_sessions(self, state))
     }
 }

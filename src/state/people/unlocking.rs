@@ -67,6 +67,7 @@ impl ReplicatedCommand for UnlockUser {
 impl PeopleHandler<'_> {
     pub(crate) fn end_lock(&mut self, lock: UserLock) {
         self.management.enrollment_tokens.resume_after(&lock);
+        self.end_offboardings_of(&lock);
         self.publish_lock(
             UserLock { is_unlocked: true, is_sign_out: false, ..lock }
                 .with_unlocked(self.entry.time),
@@ -115,25 +116,32 @@ impl PeopleHandler<'_> {
         }
         // An agent that was offline for the whole lock must still revoke the former owner's tokens.
         self.sign_out_of_clusters(name, locked_at, "the address has a new owner");
+        self.end_offboarding(name);
         Ok(())
     }
 
     /// Takes an address from its holders, for a next owner who may have its roles.
     fn release_without_lock(&mut self, name: &str) -> Result<(), Rejection> {
-        let email = UserName::without_prefix(name);
-        let holders = self.accounts().holders_of(email);
-        let accounts: Vec<_> =
-            holders.iter().map(|it| AccountRef::of_row(it.account).to_id()).collect();
-        let is_kept = !accounts.is_empty() || self.management.is_being_withdrawn(name);
+        let is_held = self.accounts().is_held(UserName::without_prefix(name));
+        let is_kept = is_held || self.management.is_being_withdrawn(name);
         if !is_kept || !self.entry.has(Feature::InheritedRoles) {
             return Err(invalid("user", "no lock refuses this address"));
         }
 
         self.management.cancel_withdrawals(name);
+        self.take_from_all_holders(name);
+        Ok(())
+    }
+
+    /// Takes an address that no lock refuses from its holders, and ends its tokens.
+    pub(super) fn take_from_all_holders(&mut self, name: &str) {
+        let email = UserName::without_prefix(name);
+        let holders = self.accounts().holders_of(email);
+        let accounts: Vec<_> =
+            holders.iter().map(|it| AccountRef::of_row(it.account).to_id()).collect();
         self.take_address(&accounts, email);
         self.auth.tokens.revoke_subject(name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
         self.sign_out_of_clusters(name, self.entry.time, "the address has a new owner");
-        Ok(())
     }
 
     /// Takes the address in `name` from a lock and from the accounts of that lock, and publishes
@@ -254,10 +262,15 @@ impl ReplicatedCommand for ReleaseFromLock {
         check_user(&self.user)?;
         limits::check_text("account", &self.account, limits::TEXT_BYTES_MAX)?;
 
-        if self.account.is_empty() {
-            state.people_handler().release_address(&self.user)?;
-        } else {
+        if !self.account.is_empty() {
             state.people_handler().release_account(&self.user, &self.account)?;
+        } else if state.management.offboardings.active(&self.user).is_some() {
+            // The earlier owner has returned with a new account, and gets whatever is left.
+            state.people_handler().give_to_next_owner(&self.user);
+            state.management.cancel_withdrawals(&self.user);
+            state.management.offboardings.remove(&self.user);
+        } else {
+            state.people_handler().release_address(&self.user)?;
         }
         Ok(())
     }

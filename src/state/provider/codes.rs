@@ -11,7 +11,8 @@ use crate::identity::codes::{check, is_redeemable};
 use crate::identity::grants::{grant_id_of, grant_invalid, user_of};
 use crate::level::Feature;
 use crate::rpcs::Rpc;
-use crate::{LogTime, State, owner, rejection, secret};
+use crate::texts::sanitized;
+use crate::{LogTime, State, limits, owner, rejection, secret};
 
 /// Issues a code for a login. Until the code is redeemed, a retry of the command succeeds and
 /// changes nothing.
@@ -82,6 +83,13 @@ impl ReplicatedCommand for IssueCode {
 
         let mut grant = grant.clone();
         state.account_handler().reconcile_claims(&mut grant, source);
+        if state.has(Feature::IdSources) && source == ClaimsSource::Provider {
+            let mut account = state.accounts().account_or_new(AccountRef::of_grant(&grant));
+            if account.id_source != self.id_source {
+                account.id_source = sanitized(&self.id_source, limits::NOTE_BYTES_MAX);
+                state.identity.sign_ins.accounts.set(account);
+            }
+        }
         state.identity.codes.set(digest, code_record(self, &grant, now));
 
         if let Some(session) = session {

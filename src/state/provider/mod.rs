@@ -13,7 +13,7 @@ mod clients;
 mod codes;
 mod connectors;
 mod grants;
-mod inheritance;
+pub mod inheritance;
 mod orphans;
 mod refusals;
 pub(crate) mod totp;

@@ -40,6 +40,12 @@ const PROJECT: &str = "default";
 const REPO: &str = "images";
 
 #[derive(Clone, Message)]
+struct ProjectInfo {
+    #[prost(message, optional, tag = "1")]
+    project: Option<Project>,
+}
+
+#[derive(Clone, Message)]
 struct RepoInfo {
     #[prost(message, optional, tag = "1")]
     repo: Option<Repo>,
@@ -274,6 +280,8 @@ fn route(call: Call) -> Reply {
             Ok(auth::ExtractAuthTokensResponse { tokens: tokens.collect() })
         }),
         // A stream with one message looks like a single response.
+        "ListProject" => call
+            .to(|_, _, ()| Ok(ProjectInfo { project: Some(Project { name: PROJECT.to_owned() }) })),
         "ListRepo" => call.to(|_, _, ()| {
             let project = Some(Project { name: PROJECT.to_owned() });
             Ok(RepoInfo { repo: Some(Repo { name: REPO.to_owned(), project }) })

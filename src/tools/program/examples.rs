@@ -5,7 +5,7 @@ use clap::Command;
 const EXAMPLES: &[&str] = &[
     "init --url http://localhost:31660",
     "init --url https://muster.example --replica a.example,b.example,c.example --proxy 10.0.0.5 --backup-to s3://backups/muster",
-    "init --kubernetes --url https://muster.example --image images.example/muster --connector connector.yaml --admin-group platform",
+    "init --kubernetes --url https://muster.example --image images.example/muster --connector connector.yaml --admin-group platform --backup-to s3://backups/muster",
     "install-secrets installation",
     "cluster enroll payroll --url https://payroll.example --tier production --namespace pachyderm",
     "install a.tar --restore latest",

@@ -5,7 +5,7 @@ mod url;
 
 use muster_proto::v1::EnrollmentToken;
 
-pub use self::setup::{ClusterSetup, File, Kubernetes, Platform, folder_of};
+pub use self::setup::{ClusterSetup, File, Kubernetes, LOGIN_PORT, Platform, folder_of};
 pub use self::url::ClusterUrl;
 
 /// The ID of the OIDC client of a cluster's Console.

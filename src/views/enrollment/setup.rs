@@ -1,5 +1,6 @@
 //! Everything that one cluster needs for its enrollment: files, and the commands that apply them.
 
+use muster_base::net::address::Address;
 use muster_proto::v1::CreateEnrollmentTokenResponse;
 use serde_json::json;
 
@@ -14,6 +15,9 @@ const AGENT_VALUES: &str = "agent.yaml";
 const PACHYDERM_VALUES: &str = "pachyderm.yaml";
 const CA_PATCH: &str = "ca-patch.yaml";
 const CA: &str = "ca.crt";
+
+/// Where pachd receives the browser after a login, without a proxy.
+pub const LOGIN_PORT: u16 = 30657;
 
 pub struct ClusterSetup<'a> {
     pub id: &'a str,
@@ -110,18 +114,46 @@ impl ClusterSetup<'_> {
                 file(CA_PATCH)
             ));
         }
+        // With local storage, each upgrade would choose another directory, and so lose all files.
+        commands.push(format!(
+            "disk=$(kubectl get deployment pachd{} \
+             -o 'jsonpath={{.spec.template.spec.volumes[?(@.name==\"pach-disk\")].hostPath.path}}') &&",
+            place("--context")
+        ));
         // Without a version, Helm would also upgrade Pachyderm to its latest release.
         commands.push(format!(
             "helm upgrade {release} pachyderm/pachyderm{helm} --reuse-values -f {} \
+             --set-string \"pachd.storage.local.hostPath=${{disk%pachd}}\" \
              --version \"$(helm get metadata {release}{helm} | sed -n 's/^VERSION: //p')\"",
             file(PACHYDERM_VALUES)
         ));
         commands
     }
 
-    /// What the commands do not do.
+    /// What must follow the commands, so that the enrollment lasts.
+    pub fn last_step(&self) -> Option<String> {
+        matches!(self.platform, Platform::Kubernetes(_)).then(|| {
+            format!(
+                "Last, add {PACHYDERM_VALUES} to your own values for Pachyderm, or its next upgrade undoes the \
+                 enrollment. With local storage, also add the value pachd.storage.local.hostPath that the upgrade has set."
+            )
+        })
+    }
+
+    /// What to know, and to do, before the commands.
     pub fn remarks(&self) -> Vec<String> {
-        let mut remarks = Vec::new();
+        let mut remarks = vec![
+            "If the cluster has no auth yet, this turns it on, which stops every program without a token.".to_owned(),
+        ];
+        if let Platform::Kubernetes(_) = self.platform {
+            remarks.push("With an external Postgres, first create the database dex there, or pachd does not start.".to_owned());
+            if !self.ca_cert.is_empty() {
+                remarks.push(format!(
+                    "Pachyderm's Console cannot sign in until it trusts {CA}. Append that to tls.crt in the Secret \
+                     proxy.tls.secretName. If the proxy has none, give Muster a publicly trusted certificate first."
+                ));
+            }
+        }
         match &self.platform {
             Platform::Kubernetes(kubernetes) if kubernetes.image.is_empty() => remarks.push(format!(
                 "Unless the chart is from a published release, first set image.repository in {AGENT_VALUES}."
@@ -132,6 +164,19 @@ impl ClusterSetup<'_> {
             Platform::Kubernetes(_) | Platform::Host { .. } => (),
         }
         remarks
+    }
+
+    /// pachd serves the port of its login only without TLS, even if it has a certificate.
+    fn redirect_with(&self, kubernetes: &Kubernetes<'_>) -> String {
+        if let Address::Tcp { host, .. } = &self.url.address
+            && self.redirect.is_empty()
+            && self.url.proxy.is_none()
+            && !kubernetes.pachd_tls_secret.is_empty()
+        {
+            let login = Address::Tcp { host: host.clone(), port: LOGIN_PORT, secured: false };
+            return format!("{}/authorization-code/callback", login.uri());
+        }
+        self.redirect.to_owned()
     }
 
     fn needs_patch(&self, kubernetes: &Kubernetes<'_>) -> bool {
@@ -169,7 +214,7 @@ impl ClusterSetup<'_> {
             "enrollment:".to_owned(),
             format!("  id: {}", json!(self.id)),
             format!("  url: {}", json!(self.url.to_string())),
-            format!("  redirect: {}", json!(self.redirect)),
+            format!("  redirect: {}", json!(self.redirect_with(kubernetes))),
             "  console: true".to_owned(),
             format!("  replaceLogin: {}", self.replace_login),
             "credentials:".to_owned(),
@@ -278,12 +323,12 @@ mod tests {
     #[test]
     fn only_the_steps_that_apply_are_given_and_an_id_stays_text() {
         let (files, commands) = written("", Platform::Kubernetes(Kubernetes::default()));
-        assert_eq!((names(&files), commands.len()), (vec![AGENT_VALUES, PACHYDERM_VALUES], 2));
+        assert_eq!((names(&files), commands.len()), (vec![AGENT_VALUES, PACHYDERM_VALUES], 3));
         assert!(files[0].text.contains(r#"  id: "a,\"b $x""#) && !files[1].text.contains("Ca"));
         assert!(commands[0].ends_with("-f 'my files/agent.yaml' &&"), "{commands:?}");
 
         let (files, commands) = written("PEM", Platform::Kubernetes(Kubernetes::default()));
-        assert!(files[1].text.contains(CA_SECRET) && commands.len() == 2);
+        assert!(files[1].text.contains(CA_SECRET) && commands.len() == 3);
 
         let own_tls = Kubernetes { pachd_tls_secret: "own", ..Kubernetes::default() };
         let (files, commands) = written("PEM", Platform::Kubernetes(own_tls));

@@ -16,7 +16,7 @@ const FORWARDED_CONSOLE: &str = "http://localhost:4000";
 pub struct ClusterUrl {
     pub address: Address,
     /// The URL of Pachyderm's proxy; none if users reach pachd itself.
-    proxy: Option<String>,
+    pub(super) proxy: Option<String>,
 }
 
 impl fmt::Display for ClusterUrl {

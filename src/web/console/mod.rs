@@ -138,6 +138,7 @@ static ROUTES: &[Route] = routes! {
     Form "/locks/new" => lock_actions::choose,
     Form "/locks/lock" => lock_actions::lock,
     Form "/locks/unlock" => lock_actions::unlock,
+    Form "/locks/release" => lock_actions::release,
     Page "/identity" => identity::page,
     Form "/identity/end-sessions" => sessions::end_all,
     Page "/sessions" => sessions::own,
@@ -244,9 +245,9 @@ async fn handle(
     let context = RequestContext::new(server, &api, request, &body).await;
     let outcome = if route.kind != Kind::Public && context.needs_sign_in() {
         Ok(sign_in::demand(&context))
-    } else if route.path == "/sign-out" && context.needs_sign_in() && !context.has_form_token() {
-        // Another tab has signed out, and thereby replaced the token of this form.
-        Ok(request_context::redirect("/console/sign-in"))
+    } else if route.path == "/sign-out" {
+        // Another tab may have replaced the token of this form. Other sites are refused above.
+        (route.handler)(&context).await
     } else if context.request.method() == Method::POST && !context.has_form_token() {
         Ok(sign_in::repeated(&context).unwrap_or_else(|| problem::outdated_form(&context)))
     } else if route.kind == Kind::Public {

@@ -15,6 +15,8 @@ use super::request_context::RequestContext;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) lines: Vec<String>,
+    /// Those of the lines that lock people out.
+    pub(super) dangers: Vec<String>,
     /// The digest of everything that must stay the same until the confirmation.
     digest: String,
     /// The numbers that may vary a little until the confirmation.
@@ -99,7 +101,8 @@ impl Plan {
         let (stable, numbers) = effects.map_or_default(to_confirm);
         let digest = Sha256::new_with_prefix(base).chain_update(stable.encode_to_vec());
         let lines = effects.map_or_default(muster_views::effects::lines);
-        Plan { lines, digest: hex::encode(digest.finalize()), numbers, ..Plan::default() }
+        let dangers = effects.map_or_default(muster_views::effects::danger_lines);
+        Plan { lines, dangers, digest: hex::encode(digest.finalize()), numbers, ..Plan::default() }
     }
 
     /// The form sends the version as `confirmed`, so that other effects need another confirmation.

@@ -9,7 +9,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use muster_backup::BackupName;
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 
 use super::emulators::{AZURE_ACCOUNT, AZURE_KEY, Azurite, MockBucket, Request, signature};
 use super::scheduled::{
@@ -119,7 +118,6 @@ async fn backups_go_to_google_cloud_storage() {
     let variable = ("GOOGLE_APPLICATION_CREDENTIALS", file.path().to_str().unwrap());
     use_destination("gs://backups/prod", google(&mock, &[variable])).await;
 
-    assert_eq!(mock.last_header("PUT", "x-goog-if-generation-match").unwrap(), "0");
     let token = mock.last_header("PUT", "authorization").unwrap();
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap();
     assert!(String::from_utf8(claims).unwrap().contains("muster@project.example"));
@@ -265,20 +263,22 @@ fn uploads_to_s3_have_a_checksum_and_the_kms_key_and_explain_refusals() {
         let cli = Cli::with_environment([s3_environment(mock.port), environment(more)].concat());
         cli.run(&["backup", "run", "--to=s3://b", "--address", &replicas.pachd_address(0)])
     };
-    let header = |name| mock.last_header("PUT", name);
+    let header = |name: &str| {
+        let state = mock.state();
+        state.requests.iter().rfind(|it| it.target.contains("?uploads"))?.headers.get(name).cloned()
+    };
     assert_eq!(run(&[]).code, 0);
-    let digest = STANDARD.encode(Sha256::digest(mock.state().objects.values().next().unwrap()));
-    assert_eq!(header("x-amz-checksum-sha256"), Some(digest));
+    assert!(mock.last_header("PUT", "x-amz-checksum-crc64nvme").is_some());
     assert_eq!(header("x-amz-server-side-encryption"), None);
 
     let without = ("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED");
     assert_eq!(run(&[without, ("AWS_SSE_KMS_KEY_ID", "alias/backups")]).code, 0);
-    assert_eq!(header("x-amz-checksum-sha256"), None);
+    assert_eq!(mock.last_header("PUT", "x-amz-checksum-crc64nvme"), None);
     assert_eq!(header("x-amz-server-side-encryption").unwrap(), "aws:kms");
     assert_eq!(header("x-amz-server-side-encryption-aws-kms-key-id").unwrap(), "alias/backups");
 
     mock.set_rule(|it| (it.method == "PUT").then(|| error(501, "NotImplemented")));
-    assert!(run(&[]).err.contains("must support conditional writes"));
+    assert!(run(&[]).err.contains("must support multipart uploads"));
 }
 
 #[test]

@@ -97,6 +97,8 @@ pub(super) struct MockBucket {
 
 #[derive(Default)]
 pub(super) struct MockState {
+    /// The parts that have arrived, in their order.
+    uploads: BTreeMap<String, Vec<u8>>,
     pub(super) objects: BTreeMap<String, Vec<u8>>,
     pub(super) requests: Vec<Request>,
     rule: Option<Rule>,
@@ -166,19 +168,27 @@ impl MockState {
         if let Some((status, body)) = self.rule.as_ref().and_then(|rule| rule(&request)) {
             return (status, body.into());
         }
-        let Request { method, target, headers, body } = request;
+        let Request { method, target, body, .. } = request;
         let target = target.replace("%2F", "/").replace("%2D", "-").replace("%2E", ".");
-        let key = target.trim_start_matches('/').split_once('/').unwrap_or_default().1.to_owned();
-        let only_new = ["if-none-match", "x-goog-if-generation-match"]
-            .iter()
-            .any(|it| headers.contains_key(*it));
+        let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+        let key = path.trim_start_matches('/').split_once('/').unwrap_or_default().1.to_owned();
         match method.as_str() {
-            "GET" if target.contains("list-type=2") => (200, self.listing().into()),
+            "GET" if query.contains("list-type=2") => (200, self.listing().into()),
             "GET" => self.objects.get(&key).map_or((404, Vec::new()), |it| (200, it.clone())),
-            "PUT" if only_new && self.objects.contains_key(&key) => (412, Vec::new()),
-            "PUT" => {
-                self.objects.insert(key, body);
+            "POST" if query.starts_with("uploads") => {
+                self.uploads.insert(key, Vec::new());
+                (200, "<Result><UploadId>1</UploadId></Result>".into())
+            }
+            "PUT" if query.contains("uploadId") => {
+                self.uploads.entry(key).or_default().extend(body);
                 (200, Vec::new())
+            }
+            "POST" => {
+                self.objects.extend(self.uploads.remove_entry(&key));
+                (200, "<Result><ETag>1</ETag></Result>".into())
+            }
+            "DELETE" if query.contains("uploadId") => {
+                (self.uploads.remove(&key).map_or(404, |_| 204), Vec::new())
             }
             "DELETE" => (self.objects.remove(&key).map_or(404, |_| 204), Vec::new()),
             _ => (405, Vec::new()),

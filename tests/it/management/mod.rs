@@ -15,6 +15,7 @@ mod locks;
 mod new_ca;
 mod one_plan;
 mod own_access;
+mod people;
 mod plans;
 mod plans_after_restore;
 mod policies;

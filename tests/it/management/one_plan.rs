@@ -42,6 +42,52 @@ async fn all_policies_are_renamed_in_one_entry_with_a_record_for_each_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_applies_only_the_plan_that_a_preview_has_shown() {
+    let admin = Administrator::start().await;
+    let write = |url: &str| {
+        admin.write("url", url);
+        let receivers = json!({"ops": {"kind": "slack", "urls": [{"file": "url"}]}});
+        admin.write(
+            "all.json",
+            &json!({"policies": policies("p", 1), "receivers": receivers}).to_string(),
+        );
+    };
+    write("https://chat.example/first");
+    admin.ok("apply -f all.json --yes");
+    admin.ok("policy delete p-0 --yes");
+    write("https://chat.example/second");
+
+    let mut id = String::new();
+    admin.with_roles("accessViewer", || {
+        id = admin.json("diff -f all.json --prune")["id"].as_str().unwrap().to_owned();
+    });
+    admin.ok("policy create unseen --all --group ops --role debugger --yes");
+    let apply = format!("apply -f all.json --prune --plan {id}");
+    admin.fails(&apply, 1, "not the plan that was reviewed");
+    assert!(!admin.ok("export policies").contains("p-0"));
+
+    admin.ok("policy delete unseen --yes");
+    admin.ok(&apply);
+    assert!(admin.ok("policy describe p-0").contains("yes, so muster apply"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unrelated_pipelines_do_not_abort_each_other() {
+    let admin = Administrator::start().await;
+    std::thread::scope(|scope| {
+        for number in 0..6 {
+            let admin = &admin;
+            scope.spawn(move || {
+                let files = json!({"policies": policies(&format!("team{number}"), 3)});
+                admin.write(&format!("{number}.json"), &files.to_string());
+                admin.ok(&format!("apply -f {number}.json --yes"));
+            });
+        }
+    });
+    assert_eq!(admin.json("export policies")["policies"].as_object().unwrap().len(), 18);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_confirmed_plan_is_applied() {
     let admin = Administrator::start().await;
     let section =
@@ -123,7 +169,8 @@ async fn each_writer_has_the_same_guard() {
     for command in ["diff -f roles.yaml --prune", "apply -f roles.yaml --prune --yes"] {
         admin.fails(command, 2, "declare clusterAdmin for group:admins");
     }
-    admin.fails("auth set enterprise none group:admins", 0, "No person can administer Muster");
+    admin.fails("auth set enterprise none group:admins", 2, "No person can administer Muster");
+    admin.ok("auth set enterprise none group:admins --force");
     admin.ok("auth set enterprise clusterAdmin group:admins");
     admin.ok("apply -f roles.yaml --prune --yes --force");
 }
@@ -180,6 +227,27 @@ async fn a_changed_connector_must_still_admit_an_administrator() {
     files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trot"]);
     admin.write("all.json", &files.to_string());
     admin.fails("apply -f all.json --yes", 2, "no person could administer Muster");
+    let mut connector = files["connectors"]["test"].clone();
+    connector["id"] = json!("test");
+    admin.write("connector.json", &connector.to_string());
+    for command in [
+        "connector update --config connector.json",
+        "idp update-connector --config connector.json",
+        "idp delete-connector test",
+    ] {
+        admin.fails(command, 2, "No person can administer Muster");
+    }
+    let deletion = admin.run("connector delete test");
+    assert!(
+        deletion.code == 2 && deletion.out.contains("No person can administer Muster"),
+        "{deletion:?}"
+    );
+    admin.fails(
+        &format!("user lock {MOCK_EMAIL} --dry-run"),
+        0,
+        "no other person can administer Muster",
+    );
+
     files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trout"]);
     admin.write("all.json", &files.to_string());
     admin.ok("apply -f all.json --yes");

@@ -87,12 +87,4 @@ fn all_crates_of_the_shipped_binary_are_optimized() {
     for (package, settings) in overrides("release") {
         assert_ne!(settings.get("opt-level"), Some(&0.into()), "{package} is not optimized");
     }
-
-    let mut effective = overrides("release").clone();
-    effective.extend(overrides("dist").clone());
-    for (package, settings) in effective {
-        if let Some(level) = settings.get("opt-level") {
-            assert!(level.as_integer() >= Some(2), "add {package} to [profile.dist.package]");
-        }
-    }
 }

@@ -160,6 +160,21 @@ impl PachdState {
         self.issue_token(&subject)
     }
 
+    /// The projects on which the subject or one of its groups has a role.
+    pub(crate) fn projects_of(&self, subject: &str) -> BTreeSet<String> {
+        let groups = self.members.get(subject).into_iter().flatten().map(String::as_str);
+        let principals: Vec<&str> = groups.chain([subject]).collect();
+        let bindings = self.bindings.iter().filter(|(name, _)| !name.is_empty());
+        let allowed =
+            bindings.filter(|(_, binding)| principals.iter().any(|it| binding.contains_key(*it)));
+        allowed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Goes back to an earlier state of the database. Later tokens still differ from all earlier ones.
+    pub(crate) fn restore(&mut self, backup: PachdState) {
+        *self = PachdState { issued_tokens: self.issued_tokens, ..backup };
+    }
+
     fn is_admin(&self, subject: &str) -> bool {
         let groups = self.members.get(subject).into_iter().flatten().map(String::as_str);
         let mut principals = groups.chain([subject, EVERYONE]);

@@ -109,7 +109,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- else }}
         # No CPU limit: a throttled leader misses its heartbeats.
-        requests: {cpu: 100m, memory: 256Mi}
+        requests: {cpu: 100m, memory: 320Mi}
         limits: {memory: 2Gi}
         {{- end }}
       volumeMounts:

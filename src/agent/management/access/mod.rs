@@ -1,9 +1,9 @@
 //! Reports who has access to the cluster. The agent reads that every hour and whenever it may have
-//! changed, but sends it only if Muster has something else.
+//! changed, and [watches](watch) the roles in between. It sends a report only if Muster has another one.
 
 mod parts;
-mod pfs;
 mod reading;
+mod watch;
 mod withdrawals;
 
 use std::time::Duration;
@@ -11,14 +11,13 @@ use std::time::Duration;
 use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::clock;
 use muster_system::saturating_cast;
-use muster_types::v1::{AccessReading, AccessRequest, SubmitAccessRequest};
+use muster_types::v1::{AccessFacts, AccessReading, AccessRequest, SubmitAccessRequest};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use self::parts::Report;
-use super::grpc::Connection;
-use super::{Manager, Shared};
+use super::{AccessReceiver, ClusterAccess, Manager, Shared};
 use crate::pachd::{PROBLEM_BYTES_MAX, limit_text};
 
 /// With the time of a reading, a change reaches Muster within an hour.
@@ -30,8 +29,8 @@ const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::fro
 
 /// Its own connections, so that a failure here closes none on which locks depend.
 pub(super) struct AccessReporter {
-    pub(super) pachd: Connection,
-    pub(super) muster: Connection,
+    pub(super) pachd: Box<dyn ClusterAccess>,
+    pub(super) muster: Box<dyn AccessReceiver>,
 }
 
 /// If one of these changes, the cluster is read again.
@@ -61,32 +60,69 @@ impl Shared {
 }
 
 impl Manager {
+    #[must_use]
+    pub fn with_access_reports(
+        self,
+        pachd: Box<dyn ClusterAccess>,
+        muster: Box<dyn AccessReceiver>,
+    ) -> Manager {
+        Manager { access_reporter: Some(AccessReporter { pachd, muster }), ..self }
+    }
+
+    /// Carries out the withdrawals, and reads the cluster. Returns false if that has failed.
+    pub async fn read_access(&self) -> bool {
+        self.read_whole().await.is_ok()
+    }
+
+    /// None if there is nothing to read. The error is already in the agent's report.
+    async fn read_whole(&self) -> Result<Option<AccessFacts>, ()> {
+        let is_usable = self.shared.borrow().scan_trigger().is_some_and(|it| it.is_pachd_usable);
+        let request = self.shared.borrow().access_request;
+        let (Some(reporter), Some(request), true) = (&self.access_reporter, request, is_usable)
+        else {
+            return Ok(None);
+        };
+        match self.report_access(reporter, request).await {
+            Ok((reading, facts)) => {
+                self.note_reading(Ok(reading));
+                Ok(Some(facts))
+            }
+            Err(status) => {
+                self.note_reading(Err(status));
+                Err(())
+            }
+        }
+    }
+
     pub(super) async fn keep_reporting_access(&self) {
-        let Some(reporter) = &self.access_reporter else { return };
         let mut changes = self.shared.subscribe();
         let mut delays = RETRY_DELAYS;
 
         loop {
             let scan_trigger = self.shared.borrow().scan_trigger();
-            let request = self.shared.borrow().access_request;
+            let outcome = self.read_whole().await;
             let mut pause = READ_INTERVAL;
-            if let Some(request) = request
-                && scan_trigger.as_ref().is_some_and(|scan_trigger| scan_trigger.is_pachd_usable)
-            {
-                let outcome = self.report_access(reporter, request).await;
-                if outcome.is_ok() {
-                    delays = RETRY_DELAYS;
-                } else {
-                    pause = delays.next_delay();
-                }
-                self.note_reading(outcome);
+            if outcome.is_ok() {
+                delays = RETRY_DELAYS;
+            } else {
+                pause = delays.next_delay();
             }
 
+            let watched = async {
+                let (Some(reporter), Ok(Some(facts))) = (&self.access_reporter, outcome) else {
+                    return std::future::pending().await;
+                };
+                // A whole reading follows, which reports the problem if it lasts.
+                if let Err(status) = self.watch_roles(reporter, facts).await {
+                    debug!(error = status.message(), "watching the roles failed");
+                }
+            };
             let changed = async {
                 changes.wait_for(|shared| shared.scan_trigger() != scan_trigger).await.is_ok()
             };
             tokio::select! {
                 () = sleep_until(Instant::now() + pause) => {}
+                () = watched => {}
                 _ = changed => {}
             }
         }
@@ -96,18 +132,36 @@ impl Manager {
         &self,
         reporter: &AccessReporter,
         request: AccessRequest,
-    ) -> Result<AccessReading, Status> {
-        let withdrawn = self.withdraw_roles(&reporter.pachd).await?;
+    ) -> Result<(AccessReading, AccessFacts), Status> {
+        let withdrawn = self.withdraw_roles(reporter.pachd.as_ref()).await?;
         let read_at = clock::to_message(self.clock.now()).seconds;
         let bytes_max = saturating_cast::<usize>(request.bytes_max);
         let record = self.record();
-        let reading = reading::read(&reporter.pachd, &record.policies, read_at, bytes_max);
+        let reading = reading::read(reporter.pachd.as_ref(), &record.policies, read_at, bytes_max);
         let facts = timeout(READ_TIMEOUT, reading).await;
         let facts = facts.map_err(|_| {
             Status::unavailable("reading the roles from pachd takes more than 5 minutes")
         })??;
 
-        let report = Report::new(facts, bytes_max);
+        let digest = self.submit(reporter, facts.clone(), request).await?;
+        let reading = AccessReading {
+            digest,
+            read_at,
+            request: request.revision,
+            problem: String::new(),
+            withdrawn,
+        };
+        Ok((reading, facts))
+    }
+
+    /// Sends the report unless Muster has it, and returns its digest.
+    async fn submit(
+        &self,
+        reporter: &AccessReporter,
+        facts: AccessFacts,
+        request: AccessRequest,
+    ) -> Result<u64, Status> {
+        let report = Report::new(facts, saturating_cast(request.bytes_max));
         let digest = report.digest();
         if digest != request.stored_digest {
             let count = report.parts.len();
@@ -124,13 +178,7 @@ impl Manager {
             }
             info!(parts = count, "reported who has access");
         }
-        Ok(AccessReading {
-            digest,
-            read_at,
-            request: request.revision,
-            problem: String::new(),
-            withdrawn,
-        })
+        Ok(digest)
     }
 
     fn note_reading(&self, outcome: Result<AccessReading, Status>) {

@@ -8,18 +8,16 @@ use muster_types::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles,
 use prost::Message as _;
 use tonic::Status;
 
-use super::pfs::{self, ResourcePath};
-use crate::management::Cluster as _;
-use crate::management::grpc::Connection;
 use crate::management::policies::{Grant, Policies};
+use crate::management::{ClusterAccess, ResourcePath};
 use crate::pachd::is_unsupported;
 
-const GROUP_PREFIX: &str = "group:";
+pub(super) const GROUP_PREFIX: &str = "group:";
 
 /// Everything is sorted, so that an unchanged cluster gives the same bytes. Stops reading bindings once
 /// they exceed `bytes_max`.
 pub(super) async fn read(
-    pachd: &Connection,
+    pachd: &dyn ClusterAccess,
     policies: &Policies,
     now_seconds: i64,
     bytes_max: usize,
@@ -44,17 +42,21 @@ pub(super) async fn read(
 
 /// The cluster, its projects, and its repos.
 pub(super) async fn resources(
-    pachd: &Connection,
+    pachd: &dyn ClusterAccess,
     omission: &mut String,
 ) -> Result<Vec<ResourcePath>, Status> {
-    // Before version 2.5, pachd has no projects, so nothing is missing.
-    let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
-    let repos = pfs::repos(pachd).await;
+    let mut without_projects = String::new();
+    let mut projects = if_implemented(pachd.projects().await, "projects", &mut without_projects)?;
+    let repos = pachd.repos().await;
     if repos.is_err() {
         // A paused pachd keeps its previous report. One that never serves files gets a partial one.
         pachd.check_is_running().await?;
     }
     let mut repos = if_implemented(repos, "repos", omission)?;
+    // Before version 2.5, pachd has no projects, so nothing is missing.
+    if !without_projects.is_empty() && repos.iter().any(|(project, _)| !project.is_empty()) {
+        *omission = without_projects;
+    }
     projects.sort();
     repos.sort();
     Ok([ResourcePath::default()].into_iter().chain(projects).chain(repos).collect())
@@ -91,8 +93,8 @@ fn robots(tokens: Vec<TokenInfo>, now_seconds: i64) -> Vec<ClusterRobot> {
     robots.into_values().collect()
 }
 
-async fn read_binding(
-    pachd: &Connection,
+pub(super) async fn read_binding(
+    pachd: &dyn ClusterAccess,
     policies: &Policies,
     path: ResourcePath,
 ) -> Result<ResourceBinding, Status> {
@@ -119,7 +121,7 @@ async fn read_binding(
 /// Asks for the groups of each user, because pachd authorizes by those. Its list of each group's members
 /// would cost fewer requests, but is wrong: a new group inherits the members of the one written before it.
 async fn read_members(
-    pachd: &Connection,
+    pachd: &dyn ClusterAccess,
     bindings: &[ResourceBinding],
     omission: &mut String,
 ) -> Result<Vec<ClusterMember>, Status> {

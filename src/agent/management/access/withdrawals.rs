@@ -8,17 +8,16 @@ use muster_types::v1::RoleWithdrawal;
 use tonic::Status;
 use tracing::info;
 
-use super::pfs::ResourcePath;
 use super::reading;
 use crate::management::Manager;
 use crate::management::apply::require_stored;
-use crate::management::grpc::Connection;
 use crate::management::policies::Grant;
+use crate::management::{ClusterAccess, ResourcePath};
 
 impl Manager {
     /// Returns the revision of the last withdrawal that is done. A restored Muster may send one again, when
     /// the address already has a new owner, so the record keeps that revision.
-    pub(super) async fn withdraw_roles(&self, pachd: &Connection) -> Result<u64, Status> {
+    pub(super) async fn withdraw_roles(&self, pachd: &dyn ClusterAccess) -> Result<u64, Status> {
         let done = self.record().withdrawn;
         let mut due = self.shared.borrow().withdrawals.clone();
         due.retain(|withdrawal| withdrawal.revision > done);
@@ -41,7 +40,7 @@ impl Manager {
 
     async fn withdraw_from(
         &self,
-        pachd: &Connection,
+        pachd: &dyn ClusterAccess,
         path: &ResourcePath,
         principal: &str,
         withdrawal: &RoleWithdrawal,
@@ -75,6 +74,15 @@ impl Manager {
 
         let successor = withdrawal.successor.as_str();
         if !successor.is_empty() && !handed_over.is_empty() {
+            if repo.is_empty() {
+                // Otherwise a role that the successor also has by a policy would end with that policy.
+                let grant = |role: &String| Grant {
+                    project: project.clone(),
+                    principal: successor.to_owned(),
+                    role: role.clone(),
+                };
+                self.change(|stored| stored.policies.disown(handed_over.iter().map(grant))).await?;
+            }
             handed_over.extend(binding.remove(successor).unwrap_or_default());
             set_roles(pachd, path, successor, handed_over).await?;
         }
@@ -85,7 +93,7 @@ impl Manager {
 }
 
 async fn set_roles(
-    pachd: &Connection,
+    pachd: &dyn ClusterAccess,
     path: &ResourcePath,
     principal: &str,
     roles: BTreeSet<String>,

@@ -220,7 +220,7 @@ impl IdentityService {
     }
 
     /// The request with its missing fields taken from the current connector.
-    pub(super) fn merge(
+    pub(crate) fn merge(
         &self,
         given: IdpConnector,
         current: &Connector,

@@ -73,12 +73,18 @@ impl IdentityService {
                 ..Call::internal(log::Internal::AuthServer, call.deadline)
             };
         }
+        let user = command.user.clone();
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
         Ok(Response::new(RevokeSessionsResponse {
             number,
             tokens,
             refresh_tokens,
+            signs_out_of_clusters: state
+                .people()
+                .find_person(&user)
+                .is_ok_and(|it| it.has_name(&user) && it.is_known),
+            id_tokens_stay: self.server.reader.local().people().may_have_id_token(&user),
             enrollments: Vec::new(),
         }))
     }
@@ -99,7 +105,13 @@ impl IdentityService {
         let enrollments = found.into_iter().map(|it| enrollment_owner(&state, it)).collect();
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
-        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens, enrollments }))
+        Ok(Response::new(RevokeSessionsResponse {
+            number,
+            tokens,
+            refresh_tokens,
+            enrollments,
+            ..RevokeSessionsResponse::default()
+        }))
     }
 
     pub(crate) async fn unlock_password(

@@ -22,7 +22,7 @@ use tonic::Status;
 
 use super::enrollment::token_message;
 use super::{ManagementService, View, remaining_access, review};
-use crate::repetition;
+use crate::{guards, repetition};
 
 const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.
@@ -40,6 +40,7 @@ pub(super) async fn lock(
     request: LockUserRequest,
 ) -> Result<LockUserResponse, Status> {
     let command = LockUser { user: with_prefix(&request.user), reason: request.reason };
+    let was_last_administrator = guards::is_last_administrator(&state, &command.user);
     let ending_tokens = state.people().enrollment_tokens_of(&command.user);
     let ended_enrollment_tokens = ending_tokens.into_iter().map(token_message).collect();
     let log::LockApplied {
@@ -61,6 +62,7 @@ pub(super) async fn lock(
         known: is_known,
         keys_withdrawn: has_withdrawn_keys,
         ended_enrollment_tokens,
+        was_last_administrator,
     })
 }
 
@@ -251,6 +253,12 @@ pub(super) fn describe(
         ends_no_access: lock.has_no_match
             && !lock.is_unlocked
             && !review::has_used_cluster(view, &lock.user),
+        released_at: view
+            .state
+            .management()
+            .offboardings()
+            .active(&lock.user)
+            .and_then(|it| it.begun().to_proto()),
         time: view.now.to_proto(),
         absent_from: absent.map(|it| AccountRef::of_row(it).connector.to_owned()).collect(),
     })

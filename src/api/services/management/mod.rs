@@ -13,7 +13,7 @@ mod names;
 mod plan;
 mod policies;
 mod remaining_access;
-mod review;
+pub(crate) mod review;
 mod role_changes;
 mod rotation;
 mod samples;

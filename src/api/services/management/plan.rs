@@ -1,28 +1,33 @@
 //! One dry run of several requests.
 
 use muster_base::secrets::data_key::DataKey;
+use muster_identity::validation::CheckedConnector;
 use muster_log::{
     ConfirmPolicies, DeleteClient, DeleteConnector, RemoveReceiver, Texts, UpdateClient,
+    UpdateConnector,
 };
+use muster_pachyderm::identity_v2::IdpConnector;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    ClientUpdate, EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, RoleChange,
-    SetSilenceRequest, StartMaintenanceRequest, WarningKind,
+    ClientUpdate, ConnectorUpdate, EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse,
+    PlanStep, RoleChange, SetSilenceRequest, StartMaintenanceRequest, WarningKind,
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
 use muster_state::access::INCIDENT_RESPONSE;
+use muster_state::command::ReplicatedCommand as _;
 use muster_views::configuration::Client;
 use tonic::{Code, Status};
 
 use super::{ManagementService, policies};
 use crate::declarations::warning_if_declared;
 use crate::dry_run::DryRun;
-use crate::guards;
 use crate::plan_warnings::{about, all_gaps};
 use crate::services::fleet::{attributes, silences};
+use crate::services::identity::IdentityService;
 use crate::services::notification;
+use crate::{connector_trial, guards};
 
 pub(super) async fn plan(
     service: &ManagementService,
@@ -33,6 +38,7 @@ pub(super) async fn plan(
     let PlanRequest { steps, after_id, last_id, all_warnings } = request;
     let server = service.server;
     let key = server.data_key();
+    let identity = service.identity();
     let plan = move |run: &mut DryRun<'_>| {
         // The effects on the fleet need a role that may change it. Other steps are checked by their commands.
         if all_warnings || steps.is_empty() || !steps.iter().all(is_about_logins) {
@@ -40,9 +46,11 @@ pub(super) async fn plan(
         }
 
         let mut failures = Vec::new();
-        let mut role_changes = Vec::new();
+        let mut rehearsed = Rehearsed::default();
         for (step, request) in run.search.scan((0..).zip(steps)) {
-            let Err(status) = rehearse(run, request, key, &mut role_changes) else { continue };
+            let Err(status) = rehearse(run, request, key, &identity, &mut rehearsed) else {
+                continue;
+            };
             if status.code() == Code::PermissionDenied {
                 return Err(status);
             }
@@ -60,15 +68,64 @@ pub(super) async fn plan(
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
         let mut effects = run.effects_on(ids);
         effects.effects.extend(guards::effects(server, run));
-        Ok(PlanResponse { effects: Some(effects), failures, role_changes })
+        Ok((effects, failures, rehearsed, run.after.clone()))
     };
-    service.admission.dry_run(&call, &state, plan).await
+    let (mut effects, failures, rehearsed, after) =
+        service.admission.dry_run(&call, &state, plan).await?;
+
+    for new in &rehearsed.connectors {
+        let trial = Box::pin(connector_trial::run(server, &state, &after, new)).await;
+        effects.effects.extend(trial.regression);
+        for note in trial.notes {
+            effects.warnings.push(note.clone());
+            effects.warning_details.push(about(
+                WarningKind::ConnectorSetting,
+                "connector",
+                &new.record.id,
+                note,
+            ));
+        }
+    }
+    Ok(PlanResponse { effects: Some(effects), failures, role_changes: rehearsed.role_changes })
+}
+
+#[derive(Default)]
+struct Rehearsed {
+    role_changes: Vec<RoleChange>,
+    /// They must still be tested at their providers.
+    connectors: Vec<CheckedConnector>,
+}
+
+fn update_connector(
+    run: &mut DryRun<'_>,
+    identity: &IdentityService,
+    update: ConnectorUpdate,
+) -> Result<CheckedConnector, Status> {
+    run.check_access(UpdateConnector::ACCESS).map_err(CallError::Rejected)?;
+    let stored =
+        run.after.identity().connectors().require(&update.id).map_err(CallError::Rejected)?;
+    let given = IdpConnector {
+        id: update.id,
+        r#type: update.r#type,
+        json_config: update.config,
+        config_version: stored.version.saturating_add(1),
+        ..IdpConnector::default()
+    };
+    let checked = identity.validate(identity.merge(given, stored)?)?;
+    identity.require_no_faults(&run.after, &checked)?;
+    run.execute(UpdateConnector { connector: Some(checked.record.clone()) })?;
+    Ok(checked)
 }
 
 fn is_about_logins(step: &PlanStep) -> bool {
     matches!(
         step.request,
-        Some(Step::DeleteClient(_) | Step::DeleteConnector(_) | Step::UpdateClient(_))
+        Some(
+            Step::DeleteClient(_)
+                | Step::DeleteConnector(_)
+                | Step::UpdateClient(_)
+                | Step::UpdateConnector(_)
+        )
     )
 }
 
@@ -77,7 +134,8 @@ fn rehearse(
     run: &mut DryRun<'_>,
     step: PlanStep,
     key: Option<&DataKey>,
-    role_changes: &mut Vec<RoleChange>,
+    identity: &IdentityService,
+    rehearsed: &mut Rehearsed,
 ) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
@@ -110,7 +168,7 @@ fn rehearse(
         Step::RemovePolicy(request) => run.execute(policies::removal(request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
         Step::SetRoles(request) => {
-            role_changes.push(super::role_changes::rehearse(run, request)?);
+            rehearsed.role_changes.push(super::role_changes::rehearse(run, request)?);
             Ok(())
         }
         Step::SetReceiver(request) => {
@@ -120,6 +178,10 @@ fn rehearse(
         Step::RemoveReceiver(request) => run.execute(RemoveReceiver { name: request.name }),
         Step::DeleteClient(id) => run.execute(DeleteClient { id }),
         Step::DeleteConnector(id) => run.execute(DeleteConnector { id }),
+        Step::UpdateConnector(update) => {
+            rehearsed.connectors.push(update_connector(run, identity, update)?);
+            Ok(())
+        }
         Step::UpdateClient(ClientUpdate { id, redirect_uris }) => {
             // The step lacks the other fields of the update.
             run.warnings.extend(warning_if_declared::<Client>(run.before, &id));

@@ -32,12 +32,13 @@ pub(super) async fn set(
     if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
         return Ok(plan);
     }
+    if request.dry_run {
+        call.origin.set_plain_read();
+    }
     let name = request.policy.as_ref().map_or_default(|policy| policy.name.clone());
     let command = command(&state, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
-    if request.dry_run {
-        call.origin.set_plain_read();
-    } else {
+    if !request.dry_run {
         service.server.management.send(repetition::with_response(call, &plan), command).await?;
     }
     Ok(plan)
@@ -107,6 +108,9 @@ pub(super) async fn remove(
     if let Some(plan) = repetition::first_response(&mut call, &state, &request) {
         return Ok(plan);
     }
+    if request.dry_run {
+        call.origin.set_plain_read();
+    }
     let command = removal(request.clone());
     let is_known = state.management().policies().get(&request.name).is_some();
     if !is_known && !request.dry_run {
@@ -115,9 +119,7 @@ pub(super) async fn remove(
         return Ok(PolicyPlan { changed: true, ..PolicyPlan::default() });
     }
     let plan = plan(service, &call, state, request.name, command.clone()).await?;
-    if request.dry_run {
-        call.origin.set_plain_read();
-    } else {
+    if !request.dry_run {
         service.server.management.send(repetition::with_response(call, &plan), command).await?;
     }
     Ok(plan)

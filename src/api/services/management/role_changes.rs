@@ -19,7 +19,11 @@ use crate::principals::{Judge, present_names};
 pub(super) fn rehearse(run: &mut DryRun<'_>, request: ServerRoles) -> Result<RoleChange, Status> {
     let ServerRoles { principal, roles, force } = request;
     let binding = run.after.auth().bindings().get(&Resource::Cluster).cloned().unwrap_or_default();
-    let holders = binding.iter().map(|(holder, roles)| {
+    // Files can have thousands of entries, and only a removal that finds nothing needs the other holders.
+    let own = binding.get_key_value(principal.as_str());
+    let needs_others = !run.is_of_files() || (roles.is_empty() && own.is_none());
+    let others = needs_others.then(|| binding.iter()).into_iter().flatten();
+    let holders = others.chain(own).map(|(holder, roles)| {
         (holder.to_string(), roles.iter().map(|role| role.name.to_owned()).collect())
     });
     let judge = Judge::new(run.before);

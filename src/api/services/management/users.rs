@@ -137,6 +137,7 @@ pub(super) fn describe(
     });
     let enrollment_tokens = view.state.people().enrollment_tokens_of(&with_prefix(&request.user));
     Ok(DescribeUserResponse {
+        is_last_administrator: crate::guards::is_last_administrator(view.state, &name),
         accounts: accounts.map(|account| account_message(view, account)).collect(),
         access: access.collect(),
         lock: lock.map(lock_message),

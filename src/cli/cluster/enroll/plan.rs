@@ -9,6 +9,7 @@ use muster_proto::v1::{
     ListRequest,
 };
 use muster_views::cluster::Cluster;
+use muster_views::enrollment::LOGIN_PORT;
 use muster_views::enrollment::console_client;
 use muster_views::user_address::{needs_repair, repair_command};
 use tonic::Code;
@@ -22,9 +23,6 @@ use crate::cluster::management::is_rotating;
 use crate::cluster::single_replica;
 use crate::output::Failure;
 use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
-
-/// The port of pachd's login in Pachyderm's chart.
-const LOGIN_PORT: u16 = 30657;
 
 #[derive(Default)]
 pub(super) struct EnrollPlan {

@@ -78,7 +78,23 @@ impl Directory {
     /// The pods would refuse these mistakes, and some of them only at their next start.
     fn check(&self) -> Result<(), Failure> {
         let optional = |name: &str| files::read(&self.path.join(name)).ok();
-        environment::check(&optional(super::ENVIRONMENT).unwrap_or_default())?;
+        let variables = optional(super::ENVIRONMENT).unwrap_or_default();
+        environment::check(&variables)?;
+        let mut all = self
+            .values
+            .releases()
+            .into_iter()
+            .flat_map(|release| sources::of(&self.values, &release));
+        if !environment::variables(&variables)?.is_empty()
+            && !all.any(|source| source.file == super::ENVIRONMENT)
+        {
+            return Err(Failure::new(
+                "the variables in the file environment would reach no Secret",
+            )
+            .hint(format!(
+                "name one in {VALUES}, as backup.s3.existingSecret or its like for gcs or azure"
+            )));
+        }
         if let Some(code) = optional(sources::LICENSE) {
             License::verify_signature(&code, optional(sources::AUTHORITY).as_deref())?;
         }

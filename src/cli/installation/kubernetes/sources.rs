@@ -134,7 +134,7 @@ impl Source {
         let Some(key) = &self.key else {
             let variables = environment::variables(&text)?.into_iter();
             return Ok(Some(
-                variables.map(|(name, it)| (name.to_owned(), it.to_owned())).collect(),
+                variables.map(|(name, it)| (name.to_owned(), it.trim().to_owned())).collect(),
             ));
         };
         if text.trim().is_empty() {
@@ -145,7 +145,7 @@ impl Source {
 
     pub(super) fn write(&self, directory: &Path, entries: &Entries) -> Result<(), Failure> {
         let line = |(name, text): (&String, &String)| {
-            if self.key.is_some() { text.clone() } else { format!("{name}='{text}'") }
+            if self.key.is_some() { text.clone() } else { environment::line(name, text) }
         };
         files::write(&directory.join(&self.file), output::lines(entries.iter().map(line)))
     }

@@ -1,6 +1,7 @@
 //! What the chart's values say about the releases and their Secrets.
 
 use muster_base::net::address::Address;
+use muster_text::yaml::{self, Booleans, YamlError};
 use serde_json::{Map, Value};
 
 use super::VALUES;
@@ -17,8 +18,11 @@ pub(super) struct Release {
 
 impl Values {
     pub(super) fn parse(text: &str) -> Result<Values, Failure> {
-        let invalid = |reason| Failure::new(format!("{VALUES} is invalid")).cause(reason);
-        muster_config::read(text).map(Values).map_err(invalid)
+        let invalid = |error: YamlError| {
+            Failure::new(format!("{VALUES} is invalid")).cause(error.to_string())
+        };
+        // Like Helm, this reads `yes` and `on` as true.
+        yaml::read(text, Booleans::Lenient, &|_, _| false).map(Values).map_err(invalid)
     }
 
     fn at(&self, path: &str) -> Option<&Value> {
@@ -64,4 +68,20 @@ pub(super) fn set(document: &mut Value, path: &[&str], value: Value) {
     let mut map = if let Value::Object(map) = document.take() { map } else { Map::new() };
     set(map.entry(*key).or_insert(Value::Null), rest, value);
     *document = Value::Object(map);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn switches_are_read_as_helm_reads_them() {
+        for (written, is_on) in
+            [("true", true), ("yes", true), ("True", true), ("false", false), ("off", false)]
+        {
+            let values =
+                Values::parse(&format!("tls: {{certManager: {{enabled: {written}}}}}")).unwrap();
+            assert_eq!(values.is_on("tls.certManager.enabled"), is_on, "{written}");
+        }
+    }
 }

@@ -9,15 +9,14 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{PlanRequest, PlanStep, RoleChange, ServerRoles};
-use muster_views::effects::effect_lines;
 use muster_views::roles;
 use serde::Serialize;
 
-use crate::arguments::confirm;
 use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
+use crate::cluster::effects::Consent;
 use crate::output::{self, Exit, Failure};
 
 /// Printed in the help and after the role was granted.
@@ -58,7 +57,7 @@ pub(crate) enum SetRoles {
         roles: String,
         /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
         subject: String,
-        /// Give the roles also to a name that is evidently a mistake.
+        /// Give the roles also to a name that is evidently a mistake, or lock out yourself or the last administrator.
         #[arg(long)]
         force: bool,
     },
@@ -68,7 +67,7 @@ pub(crate) enum SetRoles {
         roles: String,
         /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
         subject: String,
-        /// Give the roles also to a name that is evidently a mistake.
+        /// Give the roles also to a name that is evidently a mistake, or lock out yourself or the last administrator.
         #[arg(long)]
         force: bool,
     },
@@ -265,6 +264,7 @@ async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>
         let request = PlanRequest { steps, ..PlanRequest::default() };
         Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default()
     };
+    let consent = Consent::force(change.force);
     let mut plan = request(change.clone()).await;
     if let Some(failure) = plan.failures.pop() {
         let is_about_name =
@@ -276,7 +276,7 @@ async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>
     }
 
     let effects = plan.effects.unwrap_or_default();
-    effect_lines(&effects).iter().try_for_each(|line| confirm::ask_or_warn(line))?;
+    consent.require_for(&effects)?;
     for warning in &effects.warnings {
         output::write_stderr_line(&format!("note: {warning}"));
     }

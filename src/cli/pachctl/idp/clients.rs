@@ -25,6 +25,7 @@ use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
+use crate::cluster::effects::{self, Consent};
 use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::if_implemented;
@@ -105,7 +106,8 @@ impl Update {
         if fields.contains(&"redirect_uris") {
             let update =
                 ClientUpdate { id: client.id.clone(), redirect_uris: client.redirect_uris.clone() };
-            super::confirm_effects(server, Step::UpdateClient(update), self.yes).await?;
+            effects::require_consent(server, Step::UpdateClient(update), Consent::yes(self.yes))
+                .await?;
         }
         if settings.public && !client.secret.is_empty() {
             output::write_stderr_line("warning: the client is not public, because it has a secret");

@@ -13,22 +13,19 @@ use muster_pachyderm::identity_v2::{
 };
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{RotateSigningKeyRequest, UnlockPasswordRequest};
-use muster_views::effects::effect_lines;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tonic::Code;
 use tonic::metadata::MetadataValue;
 
 use super::input;
-use crate::arguments::confirm;
 use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::client::remote::request_failure;
-use crate::cluster::effects;
+use crate::cluster::effects::{self, Consent};
 use crate::connector::stored as connectors;
 use crate::output::{self, Failure};
 
@@ -48,7 +45,7 @@ pub(crate) enum Idp {
     /// Create a connector to an upstream identity provider or an LDAP directory.
     CreateConnector(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
-    UpdateConnector(DocumentArgs),
+    UpdateConnector(connectors::Update),
     /// Print a connector, including its secrets.
     GetConnector {
         /// ID of the connector.
@@ -124,10 +121,11 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::SetConfig { document, force } => set_config(&server, &document, force).await,
         Idp::GetConfig(shown) => get_config(&server, shown).await,
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
-        Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
+        Idp::UpdateConnector(update) => update.run(&server).await,
         Idp::GetConnector { id, shown } => connectors::get(&server, id, shown).await,
         Idp::DeleteConnector { id, yes } => {
-            confirm_effects(&server, Step::DeleteConnector(id.clone()), yes).await?;
+            effects::require_consent(&server, Step::DeleteConnector(id.clone()), Consent::yes(yes))
+                .await?;
             connectors::delete(&server, id).await
         }
         Idp::ListConnector(style) => connectors::list(&server, style).await,
@@ -135,7 +133,8 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::UpdateClient(command) => command.run(&server).await,
         Idp::GetClient { id, shown } => clients::get(&server, id, shown).await,
         Idp::DeleteClient { id, yes } => {
-            confirm_effects(&server, Step::DeleteClient(id.clone()), yes).await?;
+            effects::require_consent(&server, Step::DeleteClient(id.clone()), Consent::yes(yes))
+                .await?;
             clients::delete(&server, id).await
         }
         Idp::ListClient(style) => clients::list(&server, style).await,
@@ -145,24 +144,6 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         }
         Idp::RotateKey => rotate_key(&server).await,
     }
-}
-
-/// Asks if the change would end logins. pachd makes no plans, and the change itself reports any other error.
-async fn confirm_effects(server: &Server, step: Step, yes: bool) -> Result<(), Failure> {
-    let effects = match effects::plan(server, step).await {
-        Ok(plan) => plan.effects.unwrap_or_default(),
-        Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
-            return Err(failure_without_code(&status));
-        }
-        Err(_) => return Ok(()),
-    };
-    for warning in &effects.warnings {
-        output::write_stderr_line(&format!("warning: {warning}"));
-    }
-    if effects.effects.is_empty() {
-        return Ok(());
-    }
-    confirm::require_consent_unless(yes, &effect_lines(&effects).join(". "))
 }
 
 async fn set_config(server: &Server, document: &DocumentArgs, force: bool) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use super::connection::{ENTRY_GONE, LdapConnection};
 use super::entry::LdapEntry;
 use super::known_groups::{Confirmation, Member};
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, UserSearch, presence_condition};
-use super::{LdapConnector, account, groups, run_with_timeout, servers};
+use super::{LdapConnector, account, groups, results, run_with_timeout, servers};
 
 const ACCOUNTS_PER_SEARCH: usize = 50;
 /// Several entries can have one address.
@@ -112,7 +112,7 @@ impl Lookup<'_> {
             let mut members: Vec<_> = found
                 .flat_map(|(it, own)| own.iter().map(|entry| Member::new(entry, &it.groups)))
                 .collect();
-            Confirmation { connection: &mut self.connection, settings }.run(&mut members).await?;
+            Confirmation::new(&mut self.connection, settings).run(&mut members).await?;
 
             let mut members = members.iter();
             for (account, own) in some.iter().zip(&own) {
@@ -177,14 +177,13 @@ impl Lookup<'_> {
         let own = entries_of(users, account, entries);
         let enabled = own.iter().find(|entry| account::absence(entry, now) == Absence::None);
         let Some(entry) = enabled.or(own.first()) else {
-            self.require_reachable(account).await?;
-            return Ok((AccountStatus::Absent(Absence::NotFound), EntryFacts::default()));
+            return Ok((self.status_without_entry(account).await, EntryFacts::default()));
         };
-        self.settings.places.note(&account.user_id, &entry.dn);
 
         let id = entry.value(&users.id_attribute).filter(|_| has_stable_ids(users));
         let facts = EntryFacts {
             stable_id: id.map(str::to_owned),
+            dn: entry.dn.clone(),
             changed: account::changed(entry),
             hides_state: account::hides_state(entry),
         };
@@ -195,16 +194,17 @@ impl Lookup<'_> {
         Ok((self.present(account, entry).await?, facts))
     }
 
-    /// Fails if the directory in which the user was last cannot be reached.
-    async fn require_reachable(&mut self, account: &KnownAccount) -> Result<(), ConnectorError> {
-        let Some(dn) = self.settings.places.of(&account.user_id) else { return Ok(()) };
-        match self.connection.read(&dn, "objectClass").await {
-            Err(error) if error != ENTRY_GONE => Err(error),
-            Ok(_) | Err(_) => {
-                self.settings.places.forget(&account.user_id);
-                Ok(())
-            }
+    /// A proxy that joins several directories answers a search with success even if one of them is down.
+    /// Only a request for the entry itself then fails.
+    async fn status_without_entry(&mut self, account: &KnownAccount) -> AccountStatus {
+        if !account.dn.is_empty()
+            && let Err(error) = self.connection.read(&account.dn, "objectClass").await
+            && error != ENTRY_GONE
+            && error != results::access_denied()
+        {
+            return AccountStatus::Unknown(error);
         }
+        AccountStatus::Absent(Absence::NotFound)
     }
 
     async fn present(

@@ -21,6 +21,8 @@ const FILTER_BYTES_TARGET: usize = 32 << 10;
 const GROUPS_PER_SEARCH_MAX: usize = 50;
 /// Several groups can have one name.
 const FOUND_MAX: usize = 1000;
+/// In Active Directory, the highest bit of the type marks a security group.
+const SECURITY_GROUP: &str = "(groupType:1.2.840.113556.1.4.803:=2147483648)";
 
 pub(super) struct Member<'a> {
     entry: &'a LdapEntry,
@@ -50,13 +52,29 @@ impl<'a> Member<'a> {
 }
 
 pub(super) struct Confirmation<'a> {
-    pub(super) connection: &'a mut LdapConnection,
-    pub(super) settings: &'a GroupSearch,
+    connection: &'a mut LdapConnection,
+    settings: &'a GroupSearch,
+    only_security_groups: bool,
 }
 
-impl Confirmation<'_> {
+impl<'a> Confirmation<'a> {
+    pub(super) fn new(
+        connection: &'a mut LdapConnection,
+        settings: &'a GroupSearch,
+    ) -> Confirmation<'a> {
+        Confirmation { connection, settings, only_security_groups: false }
+    }
+
     pub(super) async fn run(&mut self, members: &mut [Member<'_>]) -> Result<(), ConnectorError> {
-        for matcher in self.settings.matchers.iter().filter(|it| !it.uses_token_groups()) {
+        // `tokenGroups` can be read only for one user at a time. It has the security groups, at any depth.
+        let through_members = UserMatcher {
+            user: "DN".to_owned(),
+            group: "member".to_owned(),
+            nested_group: "member".to_owned(),
+        };
+        for configured in &self.settings.matchers {
+            self.only_security_groups = configured.uses_token_groups();
+            let matcher = if self.only_security_groups { &through_members } else { configured };
             self.by_own_entries(members, matcher).await?;
             if !names_group_by_dn(matcher) {
                 self.by_members(members, &matcher.group, |it| {
@@ -161,6 +179,7 @@ impl Confirmation<'_> {
                     "=",
                     &ldap_escape(name),
                     ")",
+                    if self.only_security_groups { SECURITY_GROUP } else { "" },
                     &String::from_iter(all),
                     ")",
                 ]);

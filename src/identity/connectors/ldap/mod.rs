@@ -11,7 +11,6 @@ mod entry;
 mod groups;
 mod known_groups;
 mod messages;
-mod places;
 mod results;
 mod servers;
 mod settings;
@@ -252,7 +251,6 @@ async fn load_identity(
     };
 
     let user_id = person.value(&users.id_attribute).ok_or_else(|| missing(&users.id_attribute))?;
-    settings.places.note(user_id, &person.dn);
     let user_id = user_id.to_owned();
     let username = name(&users.name_attribute);
     let preferred_username = name(&users.preferred_name_attribute);

@@ -110,6 +110,10 @@ pub(super) fn check_search_bind(result: &LdapResult, bind: BindKind) -> Result<(
     }))
 }
 
+pub(super) fn access_denied() -> ConnectorError {
+    ConnectorError::InvalidConfig("access denied: set a bindDN that may search".to_owned())
+}
+
 pub(super) fn check(result: &LdapResult, bind: BindKind) -> Result<(), ConnectorError> {
     if result.rc == 0 {
         return Ok(());
@@ -138,7 +142,7 @@ pub(super) fn check(result: &LdapResult, bind: BindKind) -> Result<(), Connector
         NO_SUCH_OBJECT => "unknown baseDN",
         REFERRAL => "unknown baseDN: the server refers to another one, so correct baseDN or host",
         INVALID_DN_SYNTAX => "bindDN or baseDN is not a distinguished name",
-        INSUFFICIENT_ACCESS => "access denied: set a bindDN that may search",
+        INSUFFICIENT_ACCESS => return Err(access_denied()),
         code => &format!("the LDAP server returned result code {code}"),
     };
     Err(ConnectorError::InvalidConfig(reason.to_owned()))

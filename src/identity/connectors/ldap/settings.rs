@@ -13,7 +13,6 @@ use super::super::error::{ConnectorConfigError, invalid_setting};
 use super::super::{ConnectorOptions, DEFAULT_PROMPT};
 use super::active_directory::{PRIMARY_GROUP, SID, TOKEN_GROUPS};
 use super::entry::LdapEntry;
-use super::places::Places;
 use super::servers::Servers;
 
 pub(super) struct LdapSettings {
@@ -28,7 +27,6 @@ pub(super) struct LdapSettings {
     pub(super) users: UserSearch,
     pub(super) groups: Option<GroupSearch>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) places: Places,
 }
 
 pub(super) enum Encryption {
@@ -102,7 +100,6 @@ impl LdapSettings {
             users: UserSearch::new(config.object("userSearch")?)?,
             groups: GroupSearch::new(config.object("groupSearch")?)?,
             clock: Arc::clone(&options.clock),
-            places: Places::default(),
         };
 
         let mut kerberos = config.object("kerberos")?;

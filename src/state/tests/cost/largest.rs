@@ -122,7 +122,7 @@ fn new_addresses() -> Vec<Step> {
     let change = |number| EntryChange {
         user_id: user_id(number),
         address: format!("new.{}", address(number)),
-        entry_id: String::new(),
+        ..EntryChange::default()
     };
     vec![Box::new(move |state| {
         let entry_changes = (0..limits::ENTRY_CHANGES_PER_COMMAND_MAX).map(change).collect();

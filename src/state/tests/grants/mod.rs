@@ -40,6 +40,7 @@ impl ScriptLine<'_> {
             }),
             "code-issue" => Kind::IssueCode(IssueCode {
                 job_run: String::new(),
+                id_source: self.text("source"),
                 code_digest: token_digest(&word),
                 grant: Some(self.grant()),
                 redirect_uri: self.text("to"),

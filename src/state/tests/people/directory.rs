@@ -93,7 +93,7 @@ impl Site {
 
     fn move_entry(&mut self, id: &str, address: &str) {
         let user_id = format!("id-of-{id}");
-        let change = EntryChange { user_id, address: address.to_owned(), entry_id: String::new() };
+        let change = EntryChange { user_id, address: address.to_owned(), ..EntryChange::default() };
         let command = RecordFindings { entry_changes: vec![change], ..self.findings(Vec::new()) };
         assert_eq!(self.apply(Kind::RecordFindings(command)), "done");
     }

@@ -5,6 +5,7 @@ mod coverage;
 mod directory;
 mod directory_model;
 mod model;
+mod offboarding;
 mod scim;
 mod site;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use muster_log::Person;
 use muster_state::level;
+use muster_state::provider::inheritance::{AddressClaim, Claimant};
 
 use self::site::{Login, Site};
 
@@ -39,7 +41,8 @@ fn only_another_person_is_kept_from_the_roles_of_an_address() {
             ..Person::default()
         };
         let later = site.state().time() + Duration::from_hours(48);
-        site.state().people().would_inherit_roles(connector, &person, later)
+        let claimant = Claimant::of_login(connector, "", &person);
+        site.state().people().judge_claim(&claimant, later) == AddressClaim::Denied
     };
     let mut site = Site::new(level::NEWEST);
     site.enter(Login::ldap("ann", "ann@x")).unwrap();

@@ -172,7 +172,7 @@ fn filter(context: &RequestContext) -> Result<ListAuditRequest, Status> {
     })
 }
 
-fn period(context: &RequestContext) -> Result<Period, Status> {
+pub(super) fn period(context: &RequestContext) -> Result<Period, Status> {
     let [since, until] = ["since", "until"].map(|name| context.get(name).trim());
     let now = context.server.now().to_proto().unwrap_or_default();
     let mut period =
@@ -187,6 +187,11 @@ fn period(context: &RequestContext) -> Result<Period, Status> {
     Ok(period)
 }
 
+/// The zone of the fields `since` and `until`.
+pub(in crate::console) fn zone_name(context: &RequestContext) -> &'static str {
+    filter_zone(context).unwrap_or_default().name()
+}
+
 /// A link with times names their zone, so that it means the same to everybody.
 fn filter_zone(context: &RequestContext) -> Result<Zone, Status> {
     if context.get("since").is_empty() && context.get("until").is_empty() {
@@ -195,7 +200,7 @@ fn filter_zone(context: &RequestContext) -> Result<Zone, Status> {
     entered_zone(context)
 }
 
-pub(super) fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
+fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
     if text.is_empty() {
         return Ok(None);
     }

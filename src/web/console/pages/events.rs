@@ -88,7 +88,8 @@ fn detail(event: &FleetEvent) -> String {
     } else if is_outage(event) && event.severity.is_empty() {
         parts.push("Not notified".to_owned());
     } else if is_outage(event) {
-        parts.push(format!("Notified as {}", event.severity));
+        // Only the incident knows whether a receiver has got it.
+        parts.push(format!("Opened a {} incident", event.severity));
     }
     parts.join(" · ")
 }

@@ -100,6 +100,10 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
         if request.delete_schedule || stored.waiting { "silence delete" } else { "silence end" };
     let title = format!("{button} {name}{}", by_author(&stored.author));
     let mut form = Form::new(context, &title, command_for(words, &stored), back(context))
+        .with_fresh_url(context.url_with(
+            context.request.path(),
+            &[("entry", &stored.version), ("confirmed", ""), ("form-token", "")],
+        ))
         .effect(format!("{effect} It covers: {}", covered_text(&stored)));
     if !stored.waiting {
         form = form.effect(END_EFFECT);

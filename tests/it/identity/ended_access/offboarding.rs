@@ -133,3 +133,33 @@ async fn a_newcomer_waits_until_the_clusters_are_read_after_the_leaver() {
     site.admin.ok(&words("access list --refresh"));
     assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_named_the_leaver_gives_nothing_to_the_next_owner() {
+    let (site, provider) = start(1).await;
+    assert!(signs_in(&site, &provider, "ann", "ann@example.com").await);
+    let apply = |principals: &str| {
+        let policy = format!(
+            "policies: {{pay: {{all: true, roles: [repoReader], principals: [{principals}]}}}}"
+        );
+        std::fs::write(site.admin.home().join("all.yaml"), policy).unwrap();
+        let code = site.admin.run(&words("apply -f all.yaml --yes")).code;
+        (code, site.admin.ok(&words("export policies")).contains(ANN))
+    };
+    let both = "'group:pay', 'user:ann@example.com'";
+    assert_eq!(apply(both), (0, true));
+
+    site.admin.ok(&words("user lock ann@example.com"));
+    site.admin.ok(&words("user release ann@example.com --yes"));
+    assert_eq!(apply(both), (7, false));
+    assert!(
+        site.admin
+            .fails(&words("auth set enterprise onCall user:ann@example.com"))
+            .contains("must sign in")
+    );
+
+    assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
+    assert_eq!(apply(both), (7, false));
+    assert_eq!(apply("'group:pay'"), (0, false));
+    assert_eq!(apply(both), (0, true));
+}

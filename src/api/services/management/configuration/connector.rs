@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use muster_identity::{connectors, validation};
+use muster_actors::context::ServerContext;
+use muster_identity::connectors::{self, NEW_IDS, id_source};
 use muster_log::{CreateConnector, DeleteConnector, UpdateConnector};
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_proto::v1::WarningKind;
@@ -18,10 +19,11 @@ use tonic::Status;
 use super::change::{Change, Outcome};
 use super::planner::Planned;
 use super::section::{Context, Secrets, Section};
+use crate::connector_trial;
 use crate::dry_run::DryRun;
 use crate::plan_warnings::about;
 use crate::services::identity::IdentityService;
-use crate::services::identity::connectors::{issuer, warnings};
+use crate::services::identity::connectors::warnings;
 
 impl Section for Connector {
     const READ: AccessRule = rpcs::IDENTITY_LIST_IDP_CONNECTORS.access;
@@ -72,6 +74,10 @@ impl Section for Connector {
             return Ok(Outcome::Change(change));
         }
 
+        if stored.is_some_and(|stored| id_source_of(stored) != id_source_of(&new)) {
+            change.notes.push(NEW_IDS.to_owned());
+        }
+
         let old = run.before.identity().connectors().get(name);
         let checked = identity.validate(IdpConnector {
             id: name.to_owned(),
@@ -113,19 +119,33 @@ impl Section for Connector {
     }
 }
 
-/// Adds a note for each step that fails. The provider may be down, so that refuses nothing.
-pub(super) async fn test_at_providers(state: &State, planned: &mut Planned) {
-    let callback = validation::callback_url(issuer(state));
-    let tests = planned.connectors.iter().map(|it| it.connector.check(callback.as_deref(), None));
-    for (report, checked) in join_all(tests).await.into_iter().zip(&planned.connectors) {
-        let mut changes = planned.plan.changes.iter_mut();
-        let change = changes.find(|it| it.kind == Connector::NOUN && it.name == checked.record.id);
-        let Some(change) = change else { continue };
-        let failed = report.steps.into_iter().filter_map(|it| Some((it.action, it.error?)));
-        change
-            .notes
-            .extend(failed.map(|(action, error)| format!("check failed: {action}: {error}")));
-        change.notes.extend(report.warnings);
+fn id_source_of(connector: &Connector) -> String {
+    id_source(&connector.r#type, &Value::Object(connector.config.clone()))
+}
+
+/// Adds the results as notes, and refuses to replace a connector that works with one that fails.
+pub(super) async fn test_at_providers(
+    server: &ServerContext,
+    state: &State,
+    planned: &mut Planned,
+) {
+    let Planned { plan, connectors, after, is_forced, .. } = planned;
+    let trials = connectors.iter().map(|new| connector_trial::run(server, state, after, new));
+    for (trial, checked) in join_all(trials).await.into_iter().zip(connectors.iter()) {
+        let mut changes = plan.changes.iter_mut();
+        if let Some(change) =
+            changes.find(|it| it.kind == Connector::NOUN && it.name == checked.record.id)
+        {
+            change.notes.extend(trial.notes);
+        }
+        let Some(effect) = trial.regression else { continue };
+        if !*is_forced {
+            plan.refusals.push(format!(
+                "the connector {} works now, but would fail its check: correct it, or add --force",
+                effect.name
+            ));
+        }
+        plan.effects.get_or_insert_default().effects.push(effect);
     }
 }
 

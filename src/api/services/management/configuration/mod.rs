@@ -8,6 +8,7 @@ mod change;
 mod client;
 mod cluster;
 mod connector;
+mod leavers;
 mod maintenance;
 mod planner;
 mod policy;
@@ -52,7 +53,7 @@ pub(super) async fn plan(
     } else {
         call.origin.set_plain_read();
     }
-    Box::pin(connector::test_at_providers(&state, &mut planned)).await;
+    Box::pin(connector::test_at_providers(service.server, &state, &mut planned)).await;
     Ok(planned.plan)
 }
 
@@ -71,17 +72,31 @@ pub(super) async fn apply(
         return Ok(response);
     }
 
-    let Planned { plan, command, .. } =
-        service.plan_files(&call, &state, configuration, Mode::Apply).await?;
-    if plan.digest != digest || !plan.problems.is_empty() {
-        return Err(Status::aborted("the plan is no longer the one shown, nothing was changed"));
-    }
-    if !plan.refusals.is_empty() {
-        return Err(Status::failed_precondition(plan.refusals.join("; ")));
-    }
     let call = repetition::with_response(call, &ApplyConfigurationResponse {});
-    Box::pin(write::write(service.server, call, &state, command)).await?;
-    Ok(ApplyConfigurationResponse {})
+    let plan = async |state: &State| {
+        let mut planned =
+            service.plan_files(&call, state, configuration.clone(), Mode::Apply).await?;
+        if planned.plan.digest != digest || !planned.plan.problems.is_empty() {
+            return Err(Status::aborted(
+                "the plan is no longer the one shown, nothing was changed",
+            ));
+        }
+        if !planned.is_forced {
+            Box::pin(connector::test_at_providers(service.server, state, &mut planned)).await;
+        }
+        if !planned.plan.refusals.is_empty() {
+            return Err(Status::failed_precondition(planned.plan.refusals.join("; ")));
+        }
+        Ok(planned.command)
+    };
+
+    let mut attempts = write::Attempts::new(state);
+    loop {
+        let command = Box::pin(plan(&attempts.state)).await?;
+        if Box::pin(attempts.write(service, call.clone(), command)).await? {
+            return Ok(ApplyConfigurationResponse {});
+        }
+    }
 }
 
 pub(super) async fn export(
@@ -139,7 +154,7 @@ fn check_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), St
 }
 
 impl ManagementService {
-    fn identity(&self) -> IdentityService {
+    pub(super) fn identity(&self) -> IdentityService {
         IdentityService { server: self.server, admission: self.admission.clone() }
     }
 

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use muster_identity::validation::CheckedConnector;
-use muster_log::{ApplyChanges, ConfirmPolicies};
+use muster_log::{ApplyChanges, ChangeOffboarding, ConfirmPolicies};
 use muster_proto::v1::{
-    ChangeAction, Configuration, ConfigurationPlan, ConfigurationSecret, EffectKind, Effects,
-    EntryChange, EntryRemark, WarningKind,
+    ChangeAction, Configuration, ConfigurationPlan, ConfigurationSecret, Effect, EffectKind,
+    Effects, EntryChange, EntryRemark, WarningKind,
 };
 use muster_replica::CallError;
+use muster_state::State;
+use muster_state::command::ReplicatedCommand as _;
 use muster_state::rpcs::{ACCESS_READ, FLEET_READ};
 use muster_views::configuration::{
-    Client, Cluster, Connector, EntryProblem, Kind, Maintenance, Policy, Receiver, RoleBinding,
-    SECTIONS,
+    Client, Cluster, Connector, EntryProblem, HIDDEN, Kind, Maintenance, Policy, Receiver,
+    RoleBinding, SECTIONS,
 };
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -30,6 +32,7 @@ use crate::{declarations, guards};
 
 /// The kind of the change that confirms the policies after a restore.
 const RESTORED: &str = "restored";
+const ID_DIGITS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -46,6 +49,9 @@ pub(super) struct Planned {
     pub(super) command: ApplyChanges,
     pub(super) connectors: Vec<CheckedConnector>,
     pub(super) uses_secrets: bool,
+    pub(super) is_forced: bool,
+    /// The state with all changes.
+    pub(super) after: State,
 }
 
 pub(super) struct Planner<'a, 'run> {
@@ -115,12 +121,21 @@ impl<'a, 'run> Planner<'a, 'run> {
         let Some(given) = self.files.sections.iter().find(|it| it.name == K::SECTION) else {
             return Ok(None);
         };
-        let entries: BTreeMap<String, K> = serde_json::from_str(&given.json).map_err(|error| {
-            let error = muster_text::parse_error::json(&error);
-            Status::invalid_argument(format!("the section {} is invalid: {error}", K::SECTION))
-        })?;
+        let mut entries: BTreeMap<String, K> =
+            serde_json::from_str(&given.json).map_err(|error| {
+                let error = muster_text::parse_error::json(&error);
+                Status::invalid_argument(format!("the section {} is invalid: {error}", K::SECTION))
+            })?;
         if !self.may_preview() {
             self.run.check_access(K::READ).map_err(CallError::Rejected)?;
+        }
+        let corrections = K::correct(self.run.before, &mut entries, self.files.prune);
+        self.planned.plan.shortfalls.extend(corrections.shortfalls);
+        if self.run.check_access(ChangeOffboarding::ACCESS).is_ok() {
+            for command in corrections.commands {
+                self.run.execute(command)?;
+                self.planned.plan.declares_entries = true;
+            }
         }
         let stored = K::list(self.run, self.identity, Some(&entries))?;
 
@@ -153,7 +168,7 @@ impl<'a, 'run> Planner<'a, 'run> {
         };
         let keys = entries.keys().filter(is_owned).map(|name| declarations::key::<K>(name));
         command.declared.extend(keys.filter(|key| !known.contains(key)));
-        plan.declares_entries = !command.declared.is_empty();
+        plan.declares_entries |= !command.declared.is_empty();
 
         if self.files.prune {
             let prefix = declarations::key::<K>("");
@@ -346,9 +361,33 @@ impl<'a, 'run> Planner<'a, 'run> {
             }
             plan.digest = hash.finalize().to_vec();
         }
+        plan.id = id_of(&plan.changes, &effects);
         plan.effects = Some(effects);
+        planned.is_forced = self.files.force;
+        planned.after = self.run.after.clone();
         Ok(planned)
     }
+}
+
+/// A preview cannot compare secrets, so their changes do not count. Neither does a role that ends, because
+/// whether it does depends on the last report of an agent.
+fn id_of(changes: &[EntryChange], effects: &Effects) -> String {
+    let hidden = serde_json::Value::from(HIDDEN).to_string();
+    let mut hash = Sha256::new();
+    for change in changes {
+        let mut visible = EntryChange { notes: Vec::new(), ..change.clone() };
+        visible.fields.retain(|field| field.to != hidden);
+        if !visible.fields.is_empty() || change.action() != ChangeAction::Update {
+            hash.update(visible.encode_length_delimited_to_vec());
+        }
+    }
+    for effect in effects.effects.iter().filter(|it| it.kind() == EffectKind::RolesBegin) {
+        let Effect { name, principals, roles, project, clusters, ids, .. } = effect;
+        hash.update(
+            serde_json::json!([name, principals, roles, project, clusters, ids]).to_string(),
+        );
+    }
+    hex::encode(hash.finalize()).chars().take(ID_DIGITS).collect()
 }
 
 /// Says what the files must declare.

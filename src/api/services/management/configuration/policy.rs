@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_log::{RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
+use muster_state::State;
 use muster_state::access::AccessRule;
 use muster_state::command::ReplicatedCommand as _;
 use muster_state::management::policies::Policy as StoredPolicy;
@@ -13,6 +14,7 @@ use muster_views::fleet::rfc3339;
 use tonic::Status;
 
 use super::change::{Change, Outcome};
+use super::leavers::{self, Corrections};
 use super::section::{Context, Section};
 use crate::dry_run::DryRun;
 use crate::services::identity::IdentityService;
@@ -24,6 +26,10 @@ impl Section for Policy {
     const STORES_DECLARATION: bool = true;
 
     type Stored = AccessPolicy;
+
+    fn correct(state: &State, entries: &mut BTreeMap<String, Policy>, prunes: bool) -> Corrections {
+        leavers::correct_policies(state, entries, prunes)
+    }
 
     fn list(
         run: &DryRun<'_>,

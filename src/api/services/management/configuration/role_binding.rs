@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 use muster_proto::v1::ServerRoles;
+use muster_state::State;
 use muster_state::access::AccessRule;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES};
@@ -15,6 +16,7 @@ use serde_json::json;
 use tonic::Status;
 
 use super::change::{Change, Outcome};
+use super::leavers::{self, Corrections};
 use super::section::{Context, Section};
 use crate::dry_run::DryRun;
 use crate::services::identity::IdentityService;
@@ -25,6 +27,14 @@ impl Section for RoleBinding {
     const CHANGE: AccessRule = AccessRule::Permission(Permission::ClusterModifyBindings);
 
     type Stored = RoleBinding;
+
+    fn correct(
+        state: &State,
+        entries: &mut BTreeMap<String, RoleBinding>,
+        prunes: bool,
+    ) -> Corrections {
+        leavers::correct_role_bindings(state, entries, prunes)
+    }
 
     fn list(
         run: &DryRun<'_>,

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use muster_identity::validation::CheckedConnector;
 use muster_proto::v1::{Configuration, ConfigurationSecret};
+use muster_state::State;
 use muster_state::access::AccessRule;
 use muster_views::configuration::{EntryProblem, Kind, Secret};
 use tonic::Status;
 
 use super::change::Outcome;
+use super::leavers::Corrections;
 use crate::dry_run::DryRun;
 use crate::services::identity::IdentityService;
 
@@ -18,11 +20,20 @@ pub(super) trait Section: Kind {
     /// Who gets a plan that has compared the secrets. The commands have their own rules.
     const CHANGE: AccessRule;
 
-    /// An entry as the server has it, possibly with secrets.
     /// Whether the stored entry itself says that a file declares it.
     const STORES_DECLARATION: bool = false;
 
+    /// An entry as the server has it, possibly with secrets.
     type Stored;
+
+    /// Takes released addresses out of the entries of the files.
+    fn correct(
+        _state: &State,
+        _entries: &mut BTreeMap<String, Self>,
+        _prunes: bool,
+    ) -> Corrections {
+        Corrections::default()
+    }
 
     /// All stored entries, or at least those that these entries of the files need.
     fn list(

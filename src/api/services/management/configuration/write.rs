@@ -12,9 +12,12 @@ use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::{State, command, limits};
 use prost::Message as _;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::dry_run::DryRun;
+use crate::services::management::ManagementService;
+
+const ATTEMPTS_MAX: u32 = 10;
 
 /// The rest of a log entry is for the caller and the context.
 const STEPS_BYTES_MAX: usize = MAX_COMMAND_BYTES - (8 << 10);
@@ -88,8 +91,38 @@ pub(super) fn obstacle(command: &ApplyChanges) -> Option<String> {
     })
 }
 
+/// Any change of the configuration invalidates a plan, also an unrelated one. The plan is then made again.
+pub(crate) struct Attempts {
+    /// The next plan must be made from it.
+    pub(crate) state: State,
+    left: u32,
+}
+
+impl Attempts {
+    pub(crate) fn new(state: State) -> Attempts {
+        Attempts { state, left: ATTEMPTS_MAX }
+    }
+
+    /// Returns false if the command must be planned again.
+    pub(crate) async fn write(
+        &mut self,
+        service: &ManagementService,
+        call: Call,
+        command: ApplyChanges,
+    ) -> Result<bool, Status> {
+        self.left -= 1;
+        match Box::pin(write(service.server, call.clone(), &self.state, command)).await {
+            Err(status) if status.code() == Code::Aborted && self.left > 0 => {
+                self.state = service.admission.current_state(&call).await?.0;
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+}
+
 /// `state` is the one from which the steps were planned.
-pub(crate) async fn write(
+async fn write(
     server: &'static ServerContext,
     call: Call,
     state: &State,

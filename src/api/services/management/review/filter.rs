@@ -12,7 +12,9 @@ use tonic::Status;
 use super::super::names::ResolvedName;
 
 /// A role on a cluster applies to its projects if it has one of these.
-const ON_PROJECTS: [Permission; 4] = [
+const ON_PROJECTS: [Permission; 5] = [
+    // Whoever may get the token of any robot has the roles of all robots.
+    Permission::ClusterAuthGetRobotToken,
     Permission::RepoRead,
     Permission::ProjectListRepo,
     Permission::ProjectCreateRepo,

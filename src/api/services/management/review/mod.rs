@@ -19,7 +19,7 @@ use muster_proto::v1::{
 use muster_replica::Call;
 use muster_state::auth::user_name::UserName;
 use muster_state::management::access_views::MemberView;
-use muster_state::{State, limits};
+use muster_state::{LogTime, State, limits};
 use prost::Message as _;
 use tonic::Status;
 
@@ -28,6 +28,7 @@ use self::filter::RowFilter;
 use self::muster::KnownMembers;
 use self::rows::{ClusterAccess, RoleScope};
 use super::{ManagementService, View, names};
+use crate::search::Search;
 use crate::services::fleet::Query;
 
 const PAGE_MAX: usize = 10_000;
@@ -67,7 +68,14 @@ pub(super) fn list(
     request: &ListAccessRequest,
 ) -> Result<ListAccessResponse, Status> {
     let query = Query::new(request.filter.as_ref(), "")?;
-    let names: Vec<_> = request.principals.iter().map(|name| names::resolve(view, name)).collect();
+    let window = past::Window::of(request, view.now)?;
+    let mut names: Vec<_> =
+        request.principals.iter().map(|name| names::resolve(view, name)).collect();
+    if window.is_some() {
+        for (resolved, name) in names.iter_mut().zip(&request.principals) {
+            resolved.addresses.extend(past::owners::all_addresses(view.state, name));
+        }
+    }
     let filter = RowFilter::new(request, &names)?;
     let start = Position::parse(&request.page_token)
         .ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
@@ -95,7 +103,7 @@ pub(super) fn list(
     scopes.extend(with_muster.then_some(RoleScope::Muster));
 
     let question = Question { view, filter: &filter, start, is_first };
-    let has_resource = match past::Window::of(request, view.now)? {
+    let has_resource = match window {
         Some(window) => past::list(&question, request, window, scopes, &mut page)?,
         None => list_present(&question, &scopes, &mut page)?,
     };
@@ -103,6 +111,15 @@ pub(super) fn list(
         page.response.warnings.push(format!("no cluster reports the {}", filter.resource_text()));
     }
     Ok(page.response)
+}
+
+/// The answer of `ListAccess` for a state that no server holds, as in a simulation.
+pub fn list_access(
+    state: &State,
+    now: LogTime,
+    request: &ListAccessRequest,
+) -> Result<ListAccessResponse, Status> {
+    list(&View { open_connector: &|_| None, search: &Search::default(), state, now }, request)
 }
 
 struct Question<'a> {
@@ -119,13 +136,13 @@ struct Page {
 }
 
 impl Page {
-    /// Adds the rows of a scope, of which some may be filtered out. Returns false if the page is full.
-    fn add(
+    /// Adds the entries of a scope, each with all its rows. Returns false if the page is full.
+    fn add<R: IntoIterator<Item = AccessRow, IntoIter: ExactSizeIterator>>(
         &mut self,
         start: &Position<'_>,
         scope: RoleScope<'_>,
         digest: impl Fn() -> u64,
-        rows: impl Iterator<Item = impl FnOnce() -> Option<AccessRow>>,
+        entries: impl Iterator<Item = impl FnOnce() -> R>,
     ) -> Result<bool, Status> {
         let skipped = if scope == start.scope { start.skipped } else { 0 };
         if skipped > 0 && digest() != start.digest {
@@ -133,15 +150,16 @@ impl Page {
                 "a cluster's access report changed while it was being read: start again",
             ));
         }
-        for (number, row) in rows.enumerate().skip(skipped) {
-            let Some(row) = row() else { continue };
-            if self.response.rows.len() == self.size || self.bytes > PAGE_BYTES_TARGET {
+        for (number, entry) in entries.enumerate().skip(skipped) {
+            let rows = entry().into_iter();
+            let fits = self.response.rows.len() + rows.len() <= self.size
+                && self.bytes <= PAGE_BYTES_TARGET;
+            if !fits && rows.len() > 0 && !self.response.rows.is_empty() {
                 self.response.next_page_token =
                     Position { scope, digest: digest(), skipped: number }.token();
                 return Ok(false);
             }
-            self.bytes += row.encoded_len();
-            self.response.rows.push(row);
+            self.response.rows.extend(rows.inspect(|row| self.bytes += row.encoded_len()));
         }
         Ok(true)
     }

@@ -24,6 +24,9 @@ use super::filter::RowFilter;
 use super::muster::KnownMembers;
 use crate::principals::Judge;
 
+/// From version 2.12 on, pachd creates one token for it, and never replaces that.
+const PACHD_ROBOT: &str = "robot:pjs-worker";
+
 pub(super) const ADMIN: &str = "clusterAdmin";
 
 /// One role in a binding.
@@ -388,7 +391,8 @@ impl<'a> ClusterAccess<'a> {
 
         // The agent needs one token, but a second one belongs to somebody else.
         let is_agent = self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT;
-        if robot.tokens_without_expiry > u32::from(is_agent) {
+        let is_of_pachd = self.scope != RoleScope::Muster && robot.principal == PACHD_ROBOT;
+        if robot.tokens_without_expiry > u32::from(is_agent || is_of_pachd) {
             ReviewFinding::TokenWithoutExpiry.add_to(row);
         }
         let tokens =

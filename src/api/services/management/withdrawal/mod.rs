@@ -36,8 +36,44 @@ pub(super) async fn withdraw(
     if let Some(response) = repetition::first_response(&mut call, &state, &request) {
         return Ok(response);
     }
+    if request.dry_run {
+        call.origin.set_plain_read();
+    }
+
+    let mut attempts = write::Attempts::new(state);
+    loop {
+        let Plan { steps, response, .. } =
+            Box::pin(plan(service, &call, &attempts.state, request.clone())).await?;
+        if request.dry_run || steps.is_empty() {
+            call.origin.set_plain_read();
+            return Ok(response);
+        }
+
+        // The state stores this response for a repeated request, so it must be small.
+        let response = WithdrawRolesResponse { rows: Vec::new(), effects: None, ..response };
+        let command = ApplyChanges {
+            steps: steps.into_iter().map(write::step).collect(),
+            ..ApplyChanges::default()
+        };
+        if Box::pin(attempts.write(
+            service,
+            repetition::with_response(call.clone(), &response),
+            command,
+        ))
+        .await?
+        {
+            return Ok(response);
+        }
+    }
+}
+
+async fn plan(
+    service: &ManagementService,
+    call: &Call,
+    state: &State,
+    request: WithdrawRolesRequest,
+) -> Result<Plan, Status> {
     let server = service.server;
-    let is_dry_run = request.dry_run;
     let rehearse = move |run: &mut DryRun<'_>| {
         let view = View {
             open_connector: &|it| server.open_connector(it),
@@ -59,24 +95,10 @@ pub(super) async fn withdraw(
         effects.effects.extend(guards::effects(server, run));
         plan.response.effects = Some(effects);
         plan.response.rows.truncate(ROWS_MAX);
-        plan.response.lock = address::remaining_lock(run.before, &run.after, &plan.response.user);
+        plan.response.lock = address::remaining_lock(&run.after, &plan.response.user);
         Ok(plan)
     };
-    let Plan { steps, response, .. } = service.admission.dry_run(&call, &state, rehearse).await?;
-    if is_dry_run || steps.is_empty() {
-        call.origin.set_plain_read();
-        return Ok(response);
-    }
-
-    // The state stores this response for a repeated request, so it must be small.
-    let response = WithdrawRolesResponse { rows: Vec::new(), effects: None, ..response };
-    let command = ApplyChanges {
-        steps: steps.into_iter().map(write::step).collect(),
-        ..ApplyChanges::default()
-    };
-    Box::pin(write::write(server, repetition::with_response(call, &response), &state, command))
-        .await?;
-    Ok(response)
+    service.admission.dry_run(call, state, rehearse).await
 }
 
 /// The roles that are bound to the principal itself.

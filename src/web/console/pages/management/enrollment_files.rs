@@ -103,6 +103,7 @@ async fn files_page(context: &RequestContext) -> Result<Page<'_>, Status> {
     }
     steps.extend(setup.remarks().into_iter().map(|remark| (remark, String::new())));
     steps.push(("Apply them:".to_owned(), setup.commands(&folder).join("\n")));
+    steps.extend(setup.last_step().map(|step| (step, String::new())));
     let downloads =
         setup.files().into_iter().map(|file| (file.name, STANDARD.encode(file.text))).collect();
 

@@ -1,13 +1,13 @@
-//! Locking and unlocking a user.
+//! Locking and unlocking a user, and finishing an offboarding.
 
 use muster_proto::v1::{
-    DescribeLockRequest, DescribeUserRequest, GetAccessRequest, GetAccessResponse, LockUserRequest,
-    UnlockUserRequest,
+    AccessRow, DescribeLockRequest, DescribeUserRequest, GetAccessRequest, GetAccessResponse,
+    LockUserRequest, UnlockUserRequest, WithdrawRolesRequest, WithdrawRolesResponse,
 };
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::auth::user_name::UserName;
 use muster_views::enrollment::{ended_tokens_text, token_names};
-use muster_views::users::absence_text;
+use muster_views::users::{LAST_ADMINISTRATOR, absence_text, role_fate};
 use tonic::Status;
 
 use super::api;
@@ -17,6 +17,7 @@ use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::principals::known_addresses;
+use crate::console::plan::Plan;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{count, sentence};
 
@@ -75,7 +76,11 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
         );
 
     let person = api(context).describe_user(DescribeUserRequest { user: user.to_owned() }).await;
-    let tokens = token_names(&person.map_or_default(|it| it.into_inner().enrollment_tokens));
+    let person = person.map_or_default(tonic::Response::into_inner);
+    if person.is_last_administrator {
+        form = form.effect(sentence(LAST_ADMINISTRATOR));
+    }
+    let tokens = token_names(&person.enrollment_tokens);
     if !tokens.is_empty() {
         form = form.effect(format!(
             "The user's enrollment tokens are revoked: {tokens}. Tell whoever holds one."
@@ -134,4 +139,60 @@ pub(in crate::console) async fn unlock(context: &RequestContext) -> Outcome {
         Ok(format!("{address} {state}."))
     })
     .await
+}
+
+pub(in crate::console) async fn release(context: &RequestContext) -> Outcome {
+    let user = find_user(context).await?.principal;
+    let address = UserName::without_prefix(&user);
+    let successor = context.get("successor").trim();
+    let request = WithdrawRolesRequest {
+        user: user.clone(),
+        successor: successor.to_owned(),
+        ..WithdrawRolesRequest::default()
+    };
+    let planned = api(context)
+        .withdraw_roles(WithdrawRolesRequest { dry_run: true, ..request.clone() })
+        .await;
+
+    let mut command = muster("user release").argument(address);
+    if !successor.is_empty() {
+        command = command.flag("to", successor);
+    }
+    let form = Form::new(context, &format!("Release {address}"), command, &lock_url(&user))
+        .effect(
+            "The address loses its roles at Muster, in policies and in every managed cluster. This cannot be \
+             undone. It stays locked until its next owner signs in.",
+        )
+        .field(
+            Field::new("successor", "Successor", "")
+                .hint("Optional. A colleague who has signed in before gets the direct roles, such as the ownership of projects.")
+                .suggest(known_addresses(context).await),
+        )
+        .destructive()
+        .with_plan(planned.as_ref().map_or_default(|plan| Plan::of_lines(release_lines(plan.get_ref()))));
+    form.run("Release the address", async {
+        planned?;
+        let done = api(context).withdraw_roles(request).await?.into_inner();
+        let shortfalls: String =
+            done.shortfalls.iter().flat_map(|it| [" ".to_owned(), sentence(it)]).collect();
+        Ok(format!("The clusters are taking the roles from {address}.{shortfalls}"))
+    })
+    .await
+}
+
+fn release_lines(plan: &WithdrawRolesResponse) -> Vec<String> {
+    let line = |row: &AccessRow| {
+        let place = if row.cluster.is_empty() {
+            "at Muster".to_owned()
+        } else {
+            format!("in {}", row.cluster)
+        };
+        format!("{} on {} {place} {}.", row.role, row.resource, role_fate(plan, row))
+    };
+    let mut lines: Vec<String> = plan.rows.iter().map(line).collect();
+    if lines.is_empty() {
+        lines.push("Muster knows of no role of this address.".to_owned());
+    }
+    lines.extend(plan.effects.as_ref().map_or_default(muster_views::effects::lines));
+    lines
 }

@@ -214,6 +214,19 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
             "Unlock",
             &url("/console/locks/unlock", &[("user", user)]),
         );
+        page.offer(
+            rpcs::MANAGEMENT_WITHDRAW_ROLES,
+            Style::Danger,
+            "Release",
+            &url("/console/locks/release", &[("user", user)]),
+        );
+        if found.released_at.is_some() {
+            fields.push(("released", exact(found.released_at)));
+            page.banner(
+                Tone::Idle,
+                "The address stays locked until its next owner signs in.".to_owned(),
+            );
+        }
         fields.push(("ID tokens expire", exact(lock.id_tokens_expire_at)));
         fields.extend(muster_views::management::lock_fields(&lock));
         let revoke = format!("pachctl auth revoke --user{}", Command::default().argument(user));

@@ -3,7 +3,6 @@
 use std::mem;
 
 use futures::{StreamExt as _, stream};
-use muster_base::calendar::{Period, Zone};
 use muster_proto::v1::{
     AccessGap, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
@@ -22,7 +21,7 @@ use super::{Button, Page, api, cluster_row, listed, review_by_person};
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::pages::PAGE_SIZE;
-use crate::console::pages::audit::time_input;
+use crate::console::pages::audit::period;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence};
@@ -42,15 +41,13 @@ const FILTERS: &[Filter] = &[
     Filter { name: "selector", label: "Labels", example: "tier=production" },
     Filter { name: "project", label: "Project", example: "default" },
     Filter { name: "repo", label: "Repo", example: "images" },
-    Filter { name: "since", label: "Since (UTC)", example: "2030-03-01" },
-    Filter { name: "until", label: "Until (UTC)", example: "2030-04-01" },
+    Filter { name: "since", label: "Since", example: "" },
+    Filter { name: "until", label: "Until", example: "" },
 ];
 
 fn request(context: &RequestContext) -> Result<ListAccessRequest, Status> {
     let principal = context.get("principal").trim();
-    let [since, until] = ["since", "until"].map(|name| time_input(context.get(name).trim()));
-    let now = context.server.now().to_proto().unwrap_or_default();
-    let period = Period::past_in(since?, until?, now, Zone::default());
+    let period = period(context)?;
     Ok(ListAccessRequest {
         since: period.start,
         until: period.end,
@@ -189,7 +186,8 @@ fn summary(context: &RequestContext, first: &ListAccessResponse) -> String {
     }
     let clusters = count(first.clusters.saturating_sub(first.incomplete), "cluster");
     if let Some(text) = history_text(first) {
-        return format!("Complete for {clusters}. {text}");
+        let period = period(context).ok().and_then(|it| it.describe()).unwrap_or_default();
+        return format!("The roles {period}, complete for {clusters}. {text}");
     }
     match first.oldest_read_at {
         None => format!("Complete for {clusters}"),

@@ -1,5 +1,6 @@
 //! The access review for a time in the past, from the [history](muster_state::management::history).
 
+pub(super) mod owners;
 mod rows;
 mod spans;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use muster_proto::v1::{AccessGapKind, ClusterFilter, ListAccessRequest};
 use muster_state::LogTime;
 use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
+use muster_state::fleet::OWN_ID;
 use muster_state::management::access_reports::AccessReport;
 use muster_state::management::history::{AccessHistory, OWN_SCOPE, ScopeHistory, facts};
 use muster_system::saturating_cast;
@@ -84,6 +86,16 @@ pub(super) fn list<'a>(
     let started = history.started().unwrap_or_default().max(own_history.complete_from);
     page.response.history_starts_at = started.to_proto();
     window.since = window.since.known().unwrap_or(started.min(window.until));
+    // An answer that left out a mistyped cluster would look complete.
+    let mut named = request.filter.iter().flat_map(|filter| &filter.ids);
+    let is_unknown = |id: &&String| {
+        *id != OWN_ID && view.state.fleet().get(id).is_none() && history.get(id).is_none()
+    };
+    if let Some(id) = named.find(is_unknown) {
+        return Err(Status::not_found(format!(
+            "neither the fleet nor its history has the cluster {id:?}"
+        )));
+    }
     scopes.extend(deleted_clusters(question, request.filter.as_ref()));
 
     // Muster's own history has the groups of all users.
@@ -100,7 +112,13 @@ pub(super) fn list<'a>(
         changes,
         own_history.observed().iter().filter(|it| is_wanted(it)).cloned(),
     );
-    let fleet = Fleet { filter, window, next_members: own.members(Kind::NextMember), own: &own };
+    let fleet = Fleet {
+        filter,
+        window,
+        next_members: own.members(Kind::NextMember),
+        own: &own,
+        owned_addresses: owners::owned_addresses(view.state, &own, request),
+    };
 
     let (mut has_resource, mut has_room) = (false, true);
     for &scope in scopes.range(start.scope..) {
@@ -123,9 +141,8 @@ pub(super) fn list<'a>(
         if has_room && cluster.as_ref().is_none_or(|(_, has_resource)| *has_resource) {
             has_resource = true;
             let rows = fleet.rows(name, timeline);
-            let count = saturating_cast(rows.len());
-            has_room =
-                page.add(start, scope, || count, rows.into_iter().map(|row| || Some(row)))?;
+            let count = || saturating_cast(rows.count());
+            has_room = page.add(start, scope, count, view.search.scan(rows.entries()))?;
         }
         // The first page has the gaps of all clusters.
         if !has_room && !question.is_first {

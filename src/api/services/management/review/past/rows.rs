@@ -24,31 +24,94 @@ pub(super) struct Fleet<'a> {
     /// Muster's own facts.
     pub(super) own: &'a Timeline,
     pub(super) next_members: BTreeMap<&'a str, BTreeMap<&'a str, &'a Spans>>,
+    /// When the person in question had each address that has had several owners.
+    pub(super) owned_addresses: BTreeMap<String, Spans>,
 }
 
-impl Fleet<'_> {
-    /// `cluster` is the name of the scope in a row.
-    pub(super) fn rows(&self, cluster: &str, scope: &Timeline) -> Vec<AccessRow> {
-        let members = scope.members(Kind::Member);
-        let built_in_login = scope.get(Kind::BuiltInLogin, "", "");
+/// The roles of one scope. Their rows are roles times members, so each is built only when a page needs it.
+pub(super) struct ScopeRows<'a> {
+    fleet: &'a Fleet<'a>,
+    /// Ordered by resource and holder.
+    roles: Vec<(AccessRow, Spans)>,
+    /// By group.
+    members: BTreeMap<String, Vec<Member<'a>>>,
+}
+
+struct Member<'a> {
+    user: &'a str,
+    current: Spans,
+    from_next_login: Spans,
+}
+
+impl ScopeRows<'_> {
+    /// Each entry is a holder of a role, or a member of that holder. It has a row for each span of time.
+    pub(super) fn entries(&self) -> impl Iterator<Item = impl FnOnce() -> Vec<AccessRow>> {
+        self.roles.iter().flat_map(move |(role, spans)| {
+            let members = self.members_of(role).iter().map(Some);
+            std::iter::once(None)
+                .chain(members)
+                .map(move |member| move || self.rows(role, spans, member))
+        })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.roles.iter().map(|(role, _)| 1 + self.members_of(role).len()).sum()
+    }
+
+    fn members_of(&self, role: &AccessRow) -> &[Member<'_>] {
+        if role.findings.is_empty()
+            && (self.fleet.filter.collapses_groups() || self.fleet.filter.findings_only)
+        {
+            return &[];
+        }
+        self.members.get(&role.principal).map_or(&[], Vec::as_slice)
+    }
+
+    fn rows(&self, role: &AccessRow, spans: &Spans, member: Option<&Member<'_>>) -> Vec<AccessRow> {
         let mut rows = Vec::new();
+        if let Some(Member { user, current, from_next_login }) = member {
+            let row = AccessRow {
+                principal: (*user).to_owned(),
+                through: role.principal.clone(),
+                ..role.clone()
+            };
+            self.fleet.add(&mut rows, &row, &spans.and(current));
+            self.fleet.add(
+                &mut rows,
+                &AccessRow { from_next_login: true, ..row },
+                &spans.and(from_next_login),
+            );
+        } else {
+            self.fleet.add_holder(&mut rows, role, spans);
+        }
+        rows.retain(|row| !self.fleet.filter.findings_only || !row.findings.is_empty());
+        rows
+    }
+}
+
+impl<'a> Fleet<'a> {
+    /// `cluster` is the name of the scope in a row.
+    pub(super) fn rows(&'a self, cluster: &str, scope: &'a Timeline) -> ScopeRows<'a> {
+        let mut roles = Vec::new();
         for (fact, spans) in scope.of_kind(Kind::DirectRole).chain(scope.of_kind(Kind::AgentRole)) {
-            if !self.filter.admits_role(Some(&fact.role)) || !self.window.touches(spans) {
-                continue;
-            }
-            for (row, spans) in self.by_policy(cluster, scope, fact, spans) {
-                self.add_holder(&mut rows, &row, &spans);
-                if !self.filter.collapses_groups() || !row.findings.is_empty() {
-                    let reported = members.get(fact.principal.as_str());
-                    self.add_members(&mut rows, &row, &spans, reported, built_in_login);
-                }
+            if self.filter.admits_role(Some(&fact.role)) && self.window.touches(spans) {
+                roles.extend(self.by_policy(cluster, scope, fact, spans));
             }
         }
-        rows.retain(|row| !self.filter.findings_only || !row.findings.is_empty());
-        rows.sort_by(|one, other| {
+        roles.sort_by(|(one, _), (other, _)| {
             (&one.resource, &one.principal).cmp(&(&other.resource, &other.principal))
         });
-        rows
+
+        let reported = scope.members(Kind::Member);
+        let built_in_login = scope.get(Kind::BuiltInLogin, "", "");
+        let expanded = roles
+            .iter()
+            .filter(|(role, _)| !self.filter.collapses_groups() || !role.findings.is_empty());
+        let holders: BTreeSet<&str> = expanded.map(|(role, _)| role.principal.as_str()).collect();
+        let members = holders.into_iter().map(|group| {
+            (group.to_owned(), self.members(group, reported.get(group), built_in_login))
+        });
+        ScopeRows { fleet: self, members: members.collect(), roles }
     }
 
     /// Divides the time of a role by the first policy that has granted it.
@@ -109,37 +172,30 @@ impl Fleet<'_> {
         }
     }
 
-    fn add_members(
+    fn members(
         &self,
-        rows: &mut Vec<AccessRow>,
-        of_group: &AccessRow,
-        spans: &Spans,
-        reported: Option<&BTreeMap<&str, &Spans>>,
+        group: &str,
+        reported: Option<&BTreeMap<&'a str, &Spans>>,
         built_in_login: &Spans,
-    ) {
-        let group = of_group.principal.as_str();
+    ) -> Vec<Member<'a>> {
         let next = self.next_members.get(group);
-        let users: BTreeSet<&str> =
-            reported.into_iter().chain(next).flat_map(BTreeMap::keys).copied().collect();
-        for user in users.into_iter().filter(|user| self.filter.admits_row(user, group)) {
-            let time_in = |members: Option<&BTreeMap<&str, &Spans>>| {
-                members.and_then(|it| it.get(user)).map_or(NEVER.clone(), |it| spans.and(it))
-            };
+        let mut users: BTreeSet<&'a str> =
+            reported.into_iter().flat_map(BTreeMap::keys).copied().collect();
+        users.extend(next.into_iter().flat_map(BTreeMap::keys));
+
+        let member = |user: &'a str| {
+            let in_report = reported.and_then(|it| it.get(user).copied()).unwrap_or(&NEVER);
+            let known = next.and_then(|it| it.get(user).copied()).unwrap_or(&NEVER);
+            // The agent ends a membership as soon as Muster does, long before it reports that.
+            let outdated = in_report.without(&in_report.ended_with(known)).and(built_in_login);
             // Only a login makes use of a membership, and it replaces the groups.
             let locked = self.of_user(Kind::Locked, user);
             let left = self.of_user(Kind::Left, user).and(built_in_login);
-            let current = time_in(reported).without(locked).without(&left);
-            let from_next_login =
-                time_in(next).and(built_in_login).without(locked).without(&current);
-
-            let row = AccessRow {
-                principal: user.to_owned(),
-                through: group.to_owned(),
-                ..of_group.clone()
-            };
-            self.add(rows, &row, &current);
-            self.add(rows, &AccessRow { from_next_login: true, ..row }, &from_next_login);
-        }
+            let current = in_report.without(&outdated).without(locked).without(&left);
+            let from_next_login = known.and(built_in_login).without(locked).without(&current);
+            Member { user, current, from_next_login }
+        };
+        users.into_iter().filter(|user| self.filter.admits_row(user, group)).map(member).collect()
     }
 
     fn of_user(&self, kind: Kind, user: &str) -> &Spans {
@@ -147,6 +203,9 @@ impl Fleet<'_> {
     }
 
     fn add(&self, rows: &mut Vec<AccessRow>, row: &AccessRow, spans: &Spans) {
+        let owned =
+            self.owned_addresses.get(&UserName::folded(&row.principal)).map(|it| spans.and(it));
+        let spans = owned.as_ref().unwrap_or(spans);
         rows.extend(spans.iter().filter(|span| self.window.overlaps(*span)).map(|span| {
             AccessRow {
                 held_from: span.start.to_proto(),

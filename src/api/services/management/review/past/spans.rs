@@ -40,10 +40,29 @@ impl Spans {
     }
 
     pub(super) fn and(&self, other: &Spans) -> Spans {
-        let pairs = self.iter().flat_map(|one| other.iter().map(move |it| (one, it)));
-        let common = pairs
-            .map(|(one, it)| Span { start: one.start.max(it.start), end: one.end.min(it.end) });
-        Spans(common.filter(|span| span.start < span.end).collect())
+        let (mut own, mut others) = (self.iter().peekable(), other.iter().peekable());
+        let mut common = Vec::new();
+        while let (Some(&one), Some(&another)) = (own.peek(), others.peek()) {
+            common
+                .push(Span { start: one.start.max(another.start), end: one.end.min(another.end) });
+            if one.end < another.end {
+                own.next()
+            } else {
+                others.next()
+            };
+        }
+        common.retain(|span| span.start < span.end);
+        Spans(common)
+    }
+
+    /// A span that outlasts one of `known` is cut from there until the next of `known` begins.
+    pub(super) fn ended_with(&self, known: &Spans) -> Spans {
+        let starts = known.iter().skip(1).map(|span| span.start).chain([OPEN]);
+        let pauses = known.iter().zip(starts).filter_map(|(span, next)| {
+            let outlasting = self.iter().find(|own| own.start <= span.end && span.end < own.end)?;
+            Some(Span { start: span.end, end: next.min(outlasting.end) })
+        });
+        self.without(&Spans(pauses.collect()))
     }
 
     /// Each span begins that much earlier.

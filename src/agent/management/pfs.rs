@@ -4,7 +4,8 @@ use muster_pachyderm::pfs_v2::Project;
 use prost::Message;
 use tonic::Status;
 
-use crate::management::grpc::Connection;
+use super::ResourcePath;
+use super::grpc::Connection;
 
 #[derive(Clone, Message)]
 struct ProjectInfo {
@@ -32,9 +33,6 @@ struct Repo {
     #[prost(message, optional, tag = "3")]
     project: Option<Project>,
 }
-
-/// A resource as its project and its repo. Both are empty for the cluster.
-pub(super) type ResourcePath = (String, String);
 
 pub(super) async fn projects(pachd: &Connection) -> Result<Vec<ResourcePath>, Status> {
     let found: Vec<ProjectInfo> = pachd.list("/pfs_v2.API/ListProject", ()).await?;
