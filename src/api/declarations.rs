@@ -8,6 +8,8 @@ use muster_views::configuration::{Client, Cluster, Connector, Kind, Receiver, Ro
 
 use crate::plan_warnings::about;
 
+pub(crate) const RESTORED_BY_APPLY: &str = "the next muster apply restores it";
+
 /// The key under which the state remembers that a file declares an entry.
 pub(crate) fn key<K: Kind>(name: &str) -> String {
     format!("{}:{name}", K::NOUN)
@@ -18,7 +20,7 @@ pub(crate) fn warning_if_declared<K: Kind>(state: &State, name: &str) -> Option<
 }
 
 fn warning(noun: &str, name: &str) -> Warning {
-    let text = format!("a file declares the {noun} {name}, so the next muster apply restores it");
+    let text = format!("a file declares the {noun} {name}, so {RESTORED_BY_APPLY}");
     about(WarningKind::DeclaredInFile, noun, name, text)
 }
 

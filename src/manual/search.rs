@@ -51,10 +51,12 @@ pub fn search(query: &str, runbooks: &[&str]) -> Vec<Hit> {
     let Index { entries, embedder, scorer } = INDEX.get_or_init(Index::new);
 
     let query = Vec::from_iter(query.split_whitespace().take(WORDS_MAX)).join(" ");
-    let terms = BTreeSet::from_iter(terms_of(&query));
+    let ordered = terms_of(&query);
+    let verb = ordered.first();
+    let terms: BTreeSet<String> = ordered.iter().cloned().collect();
     let matches = scorer.matches(&embedder.embed(&query)).into_iter();
     let mut scored: Vec<(&Entry, f32)> = matches
-        .filter_map(|it| entries.get(it.id).map(|entry| (entry, it.score * entry.weight())))
+        .filter_map(|it| entries.get(it.id).map(|entry| (entry, it.score * entry.weight(verb))))
         .collect();
     scored.sort_by(|(one, score), (other, other_score)| {
         other_score.total_cmp(score).then(one.place().cmp(&other.place()))
@@ -154,10 +156,11 @@ impl Entry {
     }
 
     /// Most searches are for help with a symptom.
-    fn weight(&self) -> f32 {
+    fn weight(&self, verb: Option<&String>) -> f32 {
         let Page { path, .. } = self.section.page;
         if self.section.page.has_runbooks() && !self.section.is_whole_page() {
-            1.3
+            // `restore backup` asks for the procedure whose heading starts with the same word.
+            if terms_of(&self.section.heading).first() == verb { 1.8 } else { 1.3 }
         } else if path.starts_with("reference/") || path.starts_with("internals/") {
             0.8
         } else {

@@ -12,13 +12,13 @@ const COMMON_WORDS: [&str; 34] = [
 ];
 
 /// Each word of a list counts as its first one, in any form.
-const SYNONYMS: [&[&str]; 15] = [
+const SYNONYMS: [&[&str]; 16] = [
     &["login", "signin", "logon"],
     &["fail", "broken", "break", "error"],
     &["not", "no", "cannot", "cant", "never", "unable", "nobody"],
     &["replica", "server", "instance"],
-    &["down", "dead", "died", "crash", "offline", "unreachable"],
-    &["lost", "loss", "lose", "gone", "forgot", "missing"],
+    &["down", "dead", "died", "crash", "offline"],
+    &["lost", "loss", "lose", "gone", "forgot"],
     &["leak", "stolen", "compromised", "exposed"],
     &["mistake", "accident", "accidentally"],
     &["majority", "quorum"],
@@ -28,12 +28,16 @@ const SYNONYMS: [&[&str]; 15] = [
     &["disk", "volume", "storage"],
     &["administrator", "admin"],
     &["license", "licence"],
+    &["phone", "device"],
 ];
 
 /// Words that mean something else together.
-const PHRASES: [(&str, &str); 9] = [
+const PHRASES: [(&str, &str); 12] = [
     ("n't", " not"),
     ("n’t", " not"),
+    ("stopped working", "fails"),
+    ("not work", "fail"),
+    ("not report", "silent"),
     ("log in", "login"),
     ("logging in", "login"),
     ("sign in", "login"),

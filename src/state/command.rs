@@ -218,3 +218,23 @@ macro_rules! commands {
 }
 
 muster_log::with_command_names!(commands);
+
+impl State {
+    /// Roles at Muster and policies share this rule. The server itself may grant such a role, because a setting must not keep it from starting.
+    pub(crate) fn require_grantable(
+        &self,
+        principal: &str,
+        caller: &Principal,
+    ) -> Result<(), Rejection> {
+        if self.management.offboardings.active(principal).is_none()
+            || matches!(caller, Principal::Internal(_))
+        {
+            return Ok(());
+        }
+        Err(crate::rejection::invalid(
+            "principal",
+            "the address was released, so its new owner must sign in before it can get a role; if its earlier \
+             owner has returned, run muster user unlock",
+        ))
+    }
+}

@@ -222,6 +222,9 @@ pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(
     if plan.changes.is_empty() && plan.shortfalls.is_empty() {
         Ok(())
     } else {
+        for shortfall in &plan.shortfalls {
+            output::write_stderr_line(&format!("warning: {shortfall}"));
+        }
         Err(Failure::pachctl("the server differs from the files"))
     }
 }

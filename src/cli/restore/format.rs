@@ -341,8 +341,8 @@ mod tests {
                log says why it cannot join.
                  muster doctor
 
-            10. Repeat the other lost changes, such as new roles. Muster cannot list them, but the runbook
-               says where to find them.
+            10. Repeat the other lost changes, such as new roles. Muster cannot list them, but the runbook says
+               where to find them.
                  muster help runbook after-a-restore
 
             11. Confirm that this group is production. Clusters that Muster does not know keep their license,

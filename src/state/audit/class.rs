@@ -80,7 +80,13 @@ fn is_routine(record: &AuditRecord) -> bool {
     match method(&record.rpc) {
         // Despite its name, it creates a token.
         "GetRobotToken" => false,
-        "RevokeAuthToken" => record.resource.strip_prefix("token of ") == Some(&record.principal),
+        "RevokeAuthToken" => {
+            let rest = record
+                .resource
+                .strip_prefix("token of ")
+                .and_then(|it| it.strip_prefix(&record.principal));
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(" (ID "))
+        }
         other => is_read(other) || ROUTINE_METHODS.contains(&other),
     }
 }
@@ -125,6 +131,7 @@ mod tests {
             ("/auth_v2.API/GetConfiguration", "", "", Activity),
             ("/auth_v2.API/Authenticate", "token of user:ann", "", Activity),
             ("/auth_v2.API/RevokeAuthToken", "token of user:ann", "", Activity),
+            ("/auth_v2.API/RevokeAuthToken", "token of user:ann (ID 1f)", "", Activity),
             ("/auth_v2.API/RevokeAuthToken", "token of user:bo", "", Change),
             ("POST /dex/token", "", "", Activity),
             ("RemoveAccess", "user:bo", "", Change),

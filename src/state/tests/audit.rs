@@ -118,13 +118,13 @@ fn each_command_has_one_audit_record() {
             2 at=1 anonymous /add on cluster:localhost from=10.0.0.1:6
             3 at=1 anonymous ActivateEnterprise on enterprise
             4 at=2 anonymous ActivateAuth on auth
-            5 at=2 pach:root /robot on token of robot:r from=10.0.0.2:7 id=i2
+            5 at=2 pach:root /robot on token of robot:r (ID e3b98a4da31a127d) from=10.0.0.2:7 id=i2
             6 at=2 pach:root ModifyRoleBinding on CLUSTER: robot:r = [licenseAdmin]
             7 at=2 robot:r AddCluster on cluster:c1
             8 at=2 robot:r DeleteCluster on cluster:c1
             9 at=2 pach:root SetGroups on groups of robot:r: g1
             10 at=2 pach:root ModifyMembers on g1: +[user:a] -[user:b]
-            11 at=2 pach:root RevokeToken on token of robot:r
+            11 at=2 pach:root RevokeToken on token of robot:r (ID e3b98a4da31a127d)
             12 at=2 pach:root RotateRootToken on token of pach:root
             13 at=2 pach:root DeleteExpiredTokens on expired tokens
             14 at=3 pach:root DeactivateAuth on auth
@@ -176,7 +176,7 @@ fn rejections_are_recorded_with_reason_and_principal() {
             2 at=1 anonymous AddCluster on cluster:localhost
             3 at=1 anonymous ActivateEnterprise on enterprise
             4 at=1 anonymous ActivateAuth on auth
-            5 at=1 pach:root IssueRobotToken on token of robot:r
+            5 at=1 pach:root IssueRobotToken on token of robot:r (ID e3b98a4da31a127d)
             6 at=1 robot:r AddCluster on cluster:c1 error=NOT_AUTHORIZED
             7 at=1 anonymous AddCluster on cluster:c1 error=TOKEN_ABSENT
             8 at=1 anonymous AddCluster on cluster:c1 error=TOKEN_UNKNOWN

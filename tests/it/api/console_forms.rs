@@ -190,7 +190,8 @@ async fn a_repeated_sign_in_keeps_the_session_and_continues() {
     let response = visitor.post("/sign-in", "token=ignored&next=/console/clusters");
     assert!(response.head.contains("location: /console/clusters"), "{}", response.head);
     visitor.get("/clusters").text(200);
-    visitor.post("/sign-out", "").text(403);
+    visitor.post("/sign-out", "").text(303);
+    visitor.get("/clusters").text(303);
 
     let stranger = Visitor { cookie: "other=1".to_owned(), ..visitor };
     stranger.post("/sign-in", &format!("token={ROOT_TOKEN}")).text(403);

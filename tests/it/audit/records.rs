@@ -44,7 +44,10 @@ fn summaries(cli: &Cli) -> Vec<String> {
     let summary = |record: &Value| {
         let text = |name: &str| record[name].as_str().unwrap().to_owned();
         let result = if record["refusal"] == "" { text("outcome") } else { text("refusal") };
-        format!("{} {} {result} on {}", text("principal"), text("rpc"), text("resource"))
+        // The IDs of tokens are random.
+        let resource = text("resource");
+        let resource = resource.split(" (ID ").next().unwrap();
+        format!("{} {} {result} on {resource}", text("principal"), text("rpc"))
     };
     list_records(cli, &[]).iter().map(summary).collect()
 }

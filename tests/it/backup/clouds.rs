@@ -320,7 +320,7 @@ fn protected_backups_are_deleted_later_and_are_no_failure() {
 #[test]
 fn a_damaged_backup_that_cannot_be_marked_is_replaced() {
     let mock = MockBucket::start();
-    mock.set_rule(|it| it.target.ends_with("damaged").then(|| error(403, "AccessDenied")));
+    mock.set_rule(|it| it.target.contains("damaged").then(|| error(403, "AccessDenied")));
     let env = google(&mock, &[("GOOGLE_BEARER_TOKEN", "t")]);
     let cli = Cli::with_environment(env.clone());
     let mut replicas = Replicas::start_with(1, Setup { env, ..setup("0 0 29 2 *", "gs://b", &[]) });

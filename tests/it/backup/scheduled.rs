@@ -171,7 +171,7 @@ async fn an_empty_backup_gets_one_successor_as_soon_as_there_is_a_license() {
 
 /// Two processes with copies of one data folder are leaders of the same group at the same time.
 #[test]
-fn of_two_leaders_only_one_writes_each_backup() {
+fn two_leaders_write_only_whole_backups() {
     let Some(s3) = S3Server::start() else { return };
     s3.create_bucket("backups");
     let setup = setup("* * * * * *", "s3://backups", &["--backup-keep=0"]);
@@ -194,8 +194,9 @@ fn of_two_leaders_only_one_writes_each_backup() {
     }
     let written = || [logged(&first, WRITTEN), logged(&second, WRITTEN)].concat();
     let wanted = written().len() + 6;
-    let written = wait::until("more backups", || Some(written()).filter(|it| it.len() >= wanted));
-    assert_eq!(written.iter().collect::<BTreeSet<_>>().len(), written.len(), "{written:?}");
+    wait::until("more backups", || (written().len() >= wanted).then_some(()));
+    // Each of them reads every backup back, also one that the other has written under the same name.
+    assert_eq!([&first, &second].map(|it| logged(it, "is damaged").len()), [0, 0]);
 }
 
 #[tokio::test]

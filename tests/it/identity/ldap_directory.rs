@@ -149,7 +149,7 @@ async fn an_empty_search_is_an_incident_and_removes_nobody() {
     {
         let settings = json!({"followDirectory": true, search: {"filter": "(cn=mistyped)"}});
         let update = json!({"id": "co", "version": version, "config": company.ldap.connector_config(&settings)});
-        admin.ok_with(&["idp", "update-connector"], &update.to_string());
+        admin.ok_with(&["idp", "update-connector", "--force"], &update.to_string());
         wait::until(error, || admin.ok(&["directory", "describe", "co"]).find(error));
     }
     wait::until("the incident", || {

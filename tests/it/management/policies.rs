@@ -87,8 +87,8 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         policy readers is unchanged
         2| server: SERVER (context test)
         $ policy list
-        NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT  ENDS
-        readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0      never
+        NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT  ENDS   IN FILES
+        readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0      never  no
         $ access list group:data
         principal: group:data
 

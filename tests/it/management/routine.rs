@@ -75,7 +75,7 @@ async fn plans_show_a_role_that_stays_and_the_loss_of_own_access() {
 
     admin.with_roles("clusterAdmin", || {
         admin.fails(
-            "auth set enterprise none robot:limited",
+            "auth set enterprise none robot:limited --force",
             0,
             "You (robot:limited) lose clusterAdmin",
         );

@@ -326,7 +326,7 @@ fn a_new_group_waits_for_valid_connectors_and_is_set_up_once() {
     replicas.wait_ready();
     let cli = root_cli(&replicas, 0);
     assert!(cli.ok(&["auth", "get", "enterprise"]).contains("group:a, b: [clusterAdmin]"));
-    cli.ok(&["auth", "set", "enterprise", "none", "group:a, b"]);
+    cli.ok(&["auth", "set", "enterprise", "none", "group:a, b", "--force"]);
     cli.ok(&["idp", "delete-connector", "staff"]);
 
     replicas.restart(0);

@@ -64,6 +64,9 @@ impl<'a> Transcript<'a> {
 
 /// Replaces generated secrets and current times with placeholders.
 fn with_placeholders(line: &str) -> String {
+    if line.starts_with("Plan ID: ") {
+        return "Plan ID: …".to_owned();
+    }
     for (key, name) in [
         ("Shared secret: ", "SECRET"),
         ("last_heartbeat: 2", "TIME"),

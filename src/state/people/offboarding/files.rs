@@ -32,11 +32,21 @@ pub enum Meaning {
 }
 
 impl People<'_> {
-    pub fn meaning_in_file(self, entry: &str, principal: &str) -> Meaning {
+    /// `changes` are those of [`People::changes_for_files`].
+    pub fn meaning_in_file(
+        self,
+        entry: &str,
+        principal: &str,
+        changes: &[ChangeOffboarding],
+    ) -> Meaning {
         let Some(offboarding) = self.management.offboardings.get(principal) else {
             return Meaning::Itself;
         };
-        if offboarding.is_ended && !offboarding.entries.iter().any(|it| it == entry) {
+        let added = changes
+            .iter()
+            .filter(|it| it.user == offboarding.user)
+            .flat_map(|it| &it.added_entries);
+        if offboarding.is_ended && !offboarding.entries.iter().chain(added).any(|it| it == entry) {
             return Meaning::Itself;
         }
         match self.present_name(offboarding) {
@@ -79,10 +89,16 @@ impl People<'_> {
             let entries = naming.remove(&UserName::folded(user)).unwrap_or_default();
             let mut change =
                 ChangeOffboarding { user: user.clone(), ..ChangeOffboarding::default() };
-            if !offboarding.is_ended {
-                let added = entries.iter().filter(|entry| !offboarding.entries.contains(entry));
-                change.added_entries.extend(added.map(|entry| (*entry).clone()));
-            }
+            // A policy may have been renamed or copied. Only one that exists beside other files is the new owner's.
+            let inherits = |entry: &str| {
+                let Some(policy) = policy_of(entry) else { return false };
+                let is_new = self.management.policies().get(policy).is_none();
+                let mut earlier = offboarding.entries.iter().filter(|it| policy_of(it).is_some());
+                earlier.any(|it| is_new || is_gone(it))
+            };
+            let added = entries.iter().filter(|entry| !offboarding.entries.contains(entry));
+            let added = added.filter(|entry| !offboarding.is_ended || inherits(entry));
+            change.added_entries.extend(added.map(|entry| (*entry).clone()));
             let removed =
                 offboarding.entries.iter().filter(|it| !entries.contains(it) && is_gone(it));
             change.removed_entries.extend(removed.cloned());

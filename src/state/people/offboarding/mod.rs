@@ -24,7 +24,6 @@ use crate::identity::accounts::{AccountRef, User};
 use crate::identity::addresses::has_given_up;
 use crate::level::Feature;
 use crate::management::ADMINISTRATOR;
-use crate::rejection::invalid;
 use crate::rpcs::{self, Rpc};
 use crate::{State, limits, owner};
 
@@ -67,26 +66,6 @@ impl ReplicatedCommand for ChangeOffboarding {
             state.people_handler().give_to_next_owner(&self.user);
         }
         Ok(())
-    }
-}
-
-impl State {
-    /// The server itself may grant such a role, because a setting must not keep it from starting.
-    pub(crate) fn require_grantable(
-        &self,
-        principal: &str,
-        caller: &Principal,
-    ) -> Result<(), Rejection> {
-        if self.management.offboardings.active(principal).is_none()
-            || matches!(caller, Principal::Internal(_))
-        {
-            return Ok(());
-        }
-        Err(invalid(
-            "principal",
-            "the address was released, so its new owner must sign in before it can get a role; if its earlier \
-             owner has returned, run muster user unlock",
-        ))
     }
 }
 

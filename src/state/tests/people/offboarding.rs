@@ -26,9 +26,14 @@ fn an_address_gets_no_role_until_it_has_a_new_owner_and_none_from_old_files() {
     assert_eq!(site.enter(Login::ldap("ann", "ann@elsewhere")), None, "the leaver stays locked");
     assert_eq!(site.run("bind user:ann@x debugger"), "done");
 
-    let meaning = |site: &Site, entry| site.state().people().meaning_in_file(entry, ANN);
+    let meaning = |site: &Site, entry| site.state().people().meaning_in_file(entry, ANN, &[]);
     assert_eq!(meaning(&site, "policy:pay"), Meaning::Leaver);
     assert_eq!(meaning(&site, "policy:new"), Meaning::Itself);
+    let renamed = [("policy:salaries".to_owned(), vec![ANN.to_owned()])].into();
+    let people = site.state().people();
+    let changes = people.changes_for_files(&renamed, |_| false);
+    assert_eq!(people.meaning_in_file("policy:salaries", ANN, &changes), Meaning::Leaver);
+
     site.run("offboard user:ann@x unnamed=policy:pay");
     assert_eq!(meaning(&site, "policy:pay"), Meaning::Itself);
 }
@@ -39,7 +44,7 @@ fn an_unlock_ends_the_offboarding() {
     site.run("offboard user:ann@x begins named=policy:pay");
     site.run("user-unlock user:ann@x");
     assert!(site.enter(Login::ldap("ann", "ann@x")).is_some());
-    assert_eq!(site.state().people().meaning_in_file("policy:pay", ANN), Meaning::Itself);
+    assert_eq!(site.state().people().meaning_in_file("policy:pay", ANN, &[]), Meaning::Itself);
 }
 
 #[test]

@@ -78,7 +78,8 @@ async fn users_list_and_end_only_their_own_sessions() {
     as_ann.fails(&["user", "session", "revoke", of_ann.trim(), of_bob.trim()]);
     as_ann.ok(&["user", "session", "revoke", of_ann.trim()]);
     assert_eq!(sessions(&site.admin), of_bob);
-    as_ann.ok(&["user", "session", "revoke", "--user", "ann@example.com"]);
+    let own = as_ann.run(&["user", "session", "revoke", "--user", "ann@example.com"]);
+    assert!(own.code == 7 && own.err.contains("an earlier ID token"), "{own:?}");
     assert_eq!([is_valid(&site, &ann).await, is_valid(&site, &bob).await], [false, true]);
 }
 

@@ -41,7 +41,7 @@ const TABLE: [(Way, &[&str], bool); 8] = [
     (Way::Logout, AFTER_BROWSER, true),
     (Way::RevokeSession, AFTER_BROWSER, true),
     (Way::DeleteConnector, &[], false),
-    (Way::RevokeSessionsOfUser, AFTER_ALL_SESSIONS, false),
+    (Way::RevokeSessionsOfUser, &[], false),
     (Way::RevokeUser, AFTER_ALL_SESSIONS, false),
     (Way::Lock, &[], false),
 ];

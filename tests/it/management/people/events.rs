@@ -377,11 +377,12 @@ impl World {
             .iter()
             .map(|(name, principal)| (policy_entry(name), vec![principal.clone()]))
             .collect();
-        for change in state.people().changes_for_files(&named, |entry| policy_of(entry).is_some()) {
-            server.commit(change);
+        let changes = state.people().changes_for_files(&named, |entry| policy_of(entry).is_some());
+        for change in &changes {
+            server.commit(change.clone());
         }
         files.retain(|name, principal| {
-            match state.people().meaning_in_file(&policy_entry(name), principal) {
+            match state.people().meaning_in_file(&policy_entry(name), principal, &changes) {
                 Meaning::Itself => true,
                 Meaning::Leaver => false,
                 Meaning::Moved(present) => {

@@ -37,6 +37,8 @@ impl World {
                     member.is_away = is_away && index == cluster;
                 }
                 self.tell(&format!("absent agent: {:?}", is_away.then_some(CLUSTERS[cluster])));
+                // The precision of the history.
+                self.pass(300);
             }
             4 | 5 => self.restore_cluster(cluster),
             kind => return self.restore_muster(kind == 6),

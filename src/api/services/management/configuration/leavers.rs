@@ -20,14 +20,17 @@ pub(super) struct Corrections {
 impl Corrections {
     /// The principal that stands for `name`; none for a leaver.
     fn correct(&mut self, state: &State, entry: &str, title: &str, name: &str) -> Option<String> {
-        let (result, fate, remedy) = match state.people().meaning_in_file(entry, name) {
-            Meaning::Itself => return Some(name.to_owned()),
-            Meaning::Leaver => (None, "is left out".to_owned(), "apply the files once without it"),
-            Meaning::Moved(present) => {
-                let fate = format!("is replaced by {present}");
-                (Some(present), fate, "write the new address")
-            }
-        };
+        let (result, fate, remedy) =
+            match state.people().meaning_in_file(entry, name, &self.commands) {
+                Meaning::Itself => return Some(name.to_owned()),
+                Meaning::Leaver => {
+                    (None, "is left out".to_owned(), "apply the files once without it")
+                }
+                Meaning::Moved(present) => {
+                    let fate = format!("is replaced by {present}");
+                    (Some(present), fate, "write the new address")
+                }
+            };
         self.shortfalls
             .push(format!("{title}: {name} {fate}, because that address was released: {remedy}"));
         result

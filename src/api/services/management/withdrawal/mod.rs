@@ -7,14 +7,17 @@ mod closing;
 use muster_log::ApplyChanges;
 use muster_log::command::Kind;
 use muster_proto::v1::{
-    AccessRow, ListAccessRequest, Warning, WithdrawRolesRequest, WithdrawRolesResponse,
+    AccessRow, Effects, ListAccessRequest, Warning, WarningKind, WithdrawRolesRequest,
+    WithdrawRolesResponse,
 };
 use muster_replica::Call;
 use muster_state::State;
+use muster_state::level::Feature;
 use tonic::Status;
 
 use super::configuration::write;
 use super::{ManagementService, View, review};
+use crate::declarations::RESTORED_BY_APPLY;
 use crate::dry_run::DryRun;
 use crate::{guards, repetition};
 
@@ -93,12 +96,27 @@ async fn plan(
         run.warnings.append(&mut plan.warnings);
         let mut effects = run.effects();
         effects.effects.extend(guards::effects(server, run));
+        if request.close.is_none() && run.before.has(Feature::Offboardings) {
+            correct_warnings_about_files(&mut effects);
+        }
         plan.response.effects = Some(effects);
         plan.response.rows.truncate(ROWS_MAX);
         plan.response.lock = address::remaining_lock(&run.after, &plan.response.user);
         Ok(plan)
     };
     service.admission.dry_run(call, state, rehearse).await
+}
+
+/// Unlike other changes, a release is not undone by the next `apply`.
+fn correct_warnings_about_files(effects: &mut Effects) {
+    for warning in
+        effects.warning_details.iter_mut().filter(|it| it.kind() == WarningKind::DeclaredInFile)
+    {
+        warning.text = warning
+            .text
+            .replace(RESTORED_BY_APPLY, "remove the address there, or muster apply exits with 7");
+    }
+    effects.warnings = effects.warning_details.iter().map(|it| it.text.clone()).collect();
 }
 
 /// The roles that are bound to the principal itself.

@@ -156,7 +156,7 @@ pub(in crate::console) async fn release(context: &RequestContext) -> Outcome {
 
     let mut command = muster("user release").argument(address);
     if !successor.is_empty() {
-        command = command.flag("to", successor);
+        command = command.flag("--to", successor);
     }
     let form = Form::new(context, &format!("Release {address}"), command, &lock_url(&user))
         .effect(
