@@ -195,7 +195,7 @@ fn secrets_are_kept_and_replaced(cli: &Cli, exported: &str) {
         ~ client app
             ~ secret: (secret) -> (secret)
         ! maintenance over is skipped: its end is in the past
-        Plan ID: …
+        Plan ID: e3b0c44298fc1c14
         Plan: 0 to create, 3 to update, 0 to delete, 9 unchanged.
         All changes are applied.
     "#]]
@@ -288,7 +288,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         * Policy readers withdraws repoReader from group:a, group:b in 1 cluster: a (1 not managed, where it has no effect)
         * Silence move no longer covers 1 cluster: b
         * Silence weekly no longer covers 2 clusters: a, b
-        Plan ID: …
+        Plan ID: e80ed0148acc197a
         Plan: 0 to create, 1 to update, 8 to delete, 1 unchanged.
         All changes are applied.
     "#]]
