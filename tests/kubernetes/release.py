@@ -95,7 +95,17 @@ class Release:
 
     def init(self, *arguments, host="muster.example"):
         backups = () if any(str(it).startswith("--backup-to") for it in arguments) else ("--backup-to", "none")
-        self.run(MUSTER, "init", "--kubernetes", "--url", f"https://{host}", "--namespace", self.namespace, *backups, *arguments)
+        self.run(
+            MUSTER,
+            "init",
+            "--kubernetes",
+            "--url",
+            f"https://{host}",
+            "--namespace",
+            self.namespace,
+            *backups,
+            *arguments,
+        )
 
     def create_secrets(self, *arguments, host="muster.example"):
         """Installs the Secrets of the release's directory, which it first creates if necessary."""

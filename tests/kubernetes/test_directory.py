@@ -2,14 +2,13 @@
 
 import base64
 import json
-import re
 import secrets
 import shutil
 
 import guide
 import yaml
 from release import ONE_REPLICA, TIMEOUT
-from rendering import ROOT, load
+from rendering import load
 
 from cluster import MUSTER, until
 
