@@ -14,6 +14,7 @@ use super::is_lasting;
 use crate::auth::bindings::Resource;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::{has_given_up, last_login};
 use crate::level::Feature;
 use crate::{LogTime, State};
 
@@ -39,8 +40,15 @@ impl State {
     /// Whether somebody who is not locked signs in with the address. A denied heir shows that they have gone.
     pub fn has_active_owner(&self, user: &str, now: LogTime) -> bool {
         !self.management.locks.is_locked(user)
-            && self.accounts().is_current(UserName::without_prefix(user))
+            && self.is_in_use(UserName::without_prefix(user))
             && !self.people().has_denied_heir(user, now)
+    }
+
+    /// After a change of the provider, the person's earlier account keeps an address that they have given up since.
+    fn is_in_use(&self, email: &str) -> bool {
+        let holders = self.accounts().holders_of(email);
+        let newest = holders.iter().map(|holder| holder.account).max_by_key(|it| last_login(it));
+        newest.is_some_and(|account| !has_given_up(account, email))
     }
 
     /// The steps of `muster user release`, for an address without an active owner.
@@ -48,7 +56,7 @@ impl State {
         let email = UserName::without_prefix(user);
         let locks = &self.management.locks;
         let person = self.people().find_user(user);
-        let has_left = locks.is_locked(user) || self.accounts().is_current(email);
+        let has_left = locks.is_locked(user) || self.is_in_use(email);
 
         let mut steps = Vec::new();
         // A directory locks only its own account.

@@ -91,13 +91,6 @@ impl ScriptLine<'_> {
                 user: id,
                 account: self.text("account"),
             }),
-            "offboard" => Kind::ChangeOffboarding(muster_log::ChangeOffboarding {
-                user: id,
-                begun: self.words.contains(&"begins").then(muster_log::Offboarding::default),
-                added_entries: self.list("named"),
-                removed_entries: self.list("unnamed"),
-                ends: self.words.contains(&"ends"),
-            }),
             "accounts-forget" => {
                 Kind::ForgetAccounts(muster_log::ForgetAccounts { connector_id: id })
             }
@@ -130,6 +123,13 @@ impl ScriptLine<'_> {
                     cluster: id,
                     ended: Vec::new(),
                 }],
+            }),
+            "offboard" => Kind::ChangeOffboarding(muster_log::ChangeOffboarding {
+                user: id,
+                begun: self.words.contains(&"begins").then(muster_log::Offboarding::default),
+                added_entries: self.list("named"),
+                removed_entries: self.list("unnamed"),
+                ends: self.words.contains(&"ends"),
             }),
             "withdraw" => Kind::WithdrawRoles(muster_log::WithdrawRoles {
                 clusters: Vec::new(),
