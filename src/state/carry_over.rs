@@ -301,11 +301,17 @@ impl EndedAccess {
         }
     }
 
+    /// These are repeated once a rollback is recorded. Only then does a lock know that its user may have an ID
+    /// token from the lost time, and withdraw the key.
+    pub fn lock_commands(&self) -> Vec<Kind> {
+        let locks = self.locks.iter().zip(&self.lock_names);
+        locks
+            .map(|(lock, name)| LockUser { user: name.clone(), reason: lock.reason.clone() }.into())
+            .collect()
+    }
+
     /// For a group that is already running, as after a rollback of its volumes. [`State::steps_after_locks`] follow.
     pub fn commands(&self) -> Vec<Kind> {
-        let locks = self.locks.iter().zip(&self.lock_names).map(|(lock, name)| {
-            Kind::LockUser(LockUser { user: name.clone(), reason: lock.reason.clone() })
-        });
         let robot_tokens = self.robot_tokens.iter().map(|(digest, _)| {
             Kind::RevokeToken(RevokeToken { token_digest: digest.to_vec().into() })
         });
@@ -319,7 +325,7 @@ impl EndedAccess {
         });
         let handovers = self.handovers.iter().cloned();
         handovers
-            .chain(locks)
+            .chain(self.lock_commands())
             .chain(robot_tokens)
             .chain(enrollment_tokens)
             .chain(root_token)

@@ -110,6 +110,7 @@ impl Backups {
         let found = CarriedOver { backup, ..CarriedOver::default() };
         record.carried_over = Some(ended.listed_in(found, state));
         self.server.management.send(own_call(Internal::LicenseServer), record).await?;
+        self.propose_all(ended.lock_commands()).await?;
         self.propose_all(self.server.reader.local().steps_after_locks(&ended, newer)).await
     }
 

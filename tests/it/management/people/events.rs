@@ -164,7 +164,7 @@ impl World {
         self.truth.logins.insert(id, Login { time: issued, address: person.address, generation });
         let person = &mut self.truth.persons[id];
         person.has_restored_groups[cluster] = false;
-        person.tokens.push(Token { cluster, text, issued, is_ended: false });
+        person.tokens.push(Token { cluster, text, issued, is_restored: false, is_ended: false });
         person.id_tokens.push(IdToken { key, issued, is_ended: false });
         true
     }

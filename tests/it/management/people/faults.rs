@@ -61,7 +61,7 @@ impl World {
         for person in &mut self.truth.persons {
             person.has_restored_groups[cluster] = true;
             for token in person.tokens.iter_mut().filter(|it| it.cluster == cluster) {
-                token.is_ended = false;
+                (token.is_restored, token.is_ended) = (true, false);
             }
         }
     }
@@ -88,6 +88,7 @@ impl World {
             record.carried_over = Some(ended.listed_in(log::CarriedOver::default(), &server.state));
             server.commit_all(ended.commands());
             server.commit(record);
+            server.commit_all(ended.lock_commands());
             let steps = server.state.steps_after_locks(&ended, &newest);
             server.commit_all(steps);
         } else {
@@ -110,8 +111,11 @@ impl World {
 
         for id in 0..self.truth.persons.len() {
             self.provision(id);
-            // Muster cannot know of a sign-out that it has lost before an agent has learned of it.
+            // A restore takes over locks, but no sign-outs.
             let person = &mut self.truth.persons[id];
+            for token in &mut person.id_tokens {
+                token.is_ended = false;
+            }
             for token in &mut person.tokens {
                 token.is_ended &=
                     !self.members[token.cluster].pachd.lock().tokens.contains_key(&token.text);

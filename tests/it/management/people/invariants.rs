@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use muster_state::auth::bindings::Resource;
 
 use super::events::{DAY, HOUR};
-use super::truth::{GROUP_PROJECT, PersonId, Standing, Token};
+use super::truth::{GROUP_PROJECT, PersonId, Provider, Standing, Token};
 use super::{CLUSTERS, World};
 
 /// Pachyderm's default.
@@ -84,8 +84,11 @@ impl World {
             self.check_role_at_muster(id)?;
             // The provider still admits such a leaver, unless it has given the address away or was replaced.
             let person = &self.truth.persons[id];
-            let is_known = person.provider != super::truth::Provider::Oidc
-                || person.generation == self.truth.generation;
+            let has_used_account =
+                self.truth.logins.get(&id).is_some_and(|it| it.generation == person.generation);
+            let is_known = has_used_account
+                && (person.provider != Provider::Oidc
+                    || person.generation == self.truth.generation);
             if person.standing == Standing::LockedByHand && is_known && self.holds_address(id) {
                 let is_admitted = self.sign_in(id, 0);
                 Invariant::OwnRolesOnly
@@ -107,7 +110,11 @@ impl World {
         for token in person.tokens.iter().filter(|it| !self.members[it.cluster].is_away) {
             let Some(projects) = self.projects_of(token) else { continue };
             let cluster = CLUSTERS[token.cluster];
-            Invariant::OwnRolesOnly.require(!person.is_locked(), || {
+            // A restored database has brought back the token of a former address, which is not locked.
+            let is_of_former_address =
+                self.members[token.cluster].pachd.lock().tokens[&token.text] != person.principal();
+            let is_excused = is_of_former_address && token.is_restored;
+            Invariant::OwnRolesOnly.require(!person.is_locked() || is_excused, || {
                 format!("the leaver {id} has a token of {cluster}")
             })?;
             Invariant::TrueReports

@@ -47,6 +47,8 @@ pub(super) struct Token {
     pub(super) cluster: usize,
     pub(super) text: String,
     pub(super) issued: u64,
+    /// It is older than a restore of its cluster.
+    pub(super) is_restored: bool,
     /// A command has reported its end.
     pub(super) is_ended: bool,
 }
