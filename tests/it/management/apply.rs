@@ -407,7 +407,7 @@ async fn attributes_come_from_spreadsheets() {
         ~ cluster b
             + labels.team: 007
             + muted: true
-        Plan ID: …
+        Plan ID: 375e80b27ad6f046
         Plan: 0 to create, 2 to update, 0 to delete, 0 unchanged.
     "#]]
     .assert_eq(&plan);
