@@ -1,5 +1,5 @@
-//! What a restore takes from the group's newest backup, whichever backup was chosen: locks, revocations
-//! of tokens, offboardings, and the end of roles at Muster. So a restore gives no access back. Unlocks are not
+//! What a restore takes from the group's newest backup, whichever backup was chosen: locks, sign-outs,
+//! revocations of tokens, offboardings, and the end of roles at Muster. So a restore gives no access back. Unlocks are not
 //! taken, because they would.
 
 use muster_log::command::Kind;
@@ -22,13 +22,15 @@ use crate::secret::Digest;
 use crate::{LogTime, State, command, limits};
 
 const LISTED_MAX: usize = 1_000;
-/// The record has five lists, and some texts.
-const LIST_BYTES_MAX: usize = limits::CARRIED_OVER_BYTES_MAX / 6;
+/// The record has six lists, and some texts.
+const LIST_BYTES_MAX: usize = limits::CARRIED_OVER_BYTES_MAX / 7;
 
 /// The access that a state still gives, although a newer one has ended it.
 #[derive(Debug, Default)]
 pub struct EndedAccess {
     locks: Vec<UserLock>,
+    /// An agent that was away has yet to revoke their tokens.
+    signed_out: Vec<String>,
     robot_tokens: Vec<(Digest, String)>,
     /// By their IDs.
     enrollment_tokens: Vec<String>,
@@ -108,6 +110,11 @@ impl State {
         });
         let locks: Vec<UserLock> =
             newer.management.locks().active().filter(is_missing).cloned().collect();
+        let is_lost_sign_out = |lock: &&UserLock| {
+            let own = own_locks.get(&lock.user);
+            lock.is_unlocked && own.is_none_or(|own| own.locked() < lock.locked())
+        };
+        let sign_outs = newer.management.locks().iter_after("").filter(is_lost_sign_out);
         let is_undone = |own: &&Offboarding| {
             own.begun() <= newer.time && newer.management.offboardings().get(&own.user).is_none()
         };
@@ -122,6 +129,7 @@ impl State {
         EndedAccess {
             lock_names: locks.iter().map(|lock| self.name_for_lock(lock)).collect(),
             locks,
+            signed_out: sign_outs.map(|lock| lock.user.clone()).collect(),
             undone_offboardings: self
                 .management
                 .offboardings()
@@ -240,7 +248,8 @@ impl State {
     pub fn carry_over(&mut self, newer: Option<&State>, found: CarriedOver) {
         let Some(newer) = newer else { return self.quarantine.set_carried_over(found) };
         let ended = self.access_ended_in(newer);
-        self.quarantine.set_carried_over(ended.listed_in(found, self));
+        let listed = ended.listed_in(found, self);
+        self.quarantine.set_carried_over(listed.clone());
 
         let index = self.index;
         for (digest, _) in &ended.robot_tokens {
@@ -259,7 +268,17 @@ impl State {
         for lock in &ended.locks {
             self.take_lock(lock.clone());
         }
+        self.repeat_sign_outs_of(&listed);
         self.execute_all(&self.steps_after_locks(&ended, newer));
+    }
+
+    pub(crate) fn repeat_sign_outs_of(&mut self, carried_over: &CarriedOver) {
+        let now = self.time;
+        for name in &carried_over.signed_out_users {
+            let user = self.people().find_user(name);
+            self.people_handler().withdraw_keys_of(&user);
+            self.people_handler().sign_out_of_clusters(name, now, "a restore has lost a sign-out");
+        }
     }
 
     /// The lock keeps its author, its reason and its accounts, which may be newer than this state.
@@ -288,6 +307,7 @@ impl EndedAccess {
             });
             found.withheld_roles = within(LIST_BYTES_MAX, withheld);
             found.returning_policies = first(self.returning_policies.iter());
+            found.signed_out_users = first(self.signed_out.iter());
         }
 
         let mut robots: Vec<&String> = self.robot_tokens.iter().map(|(_, robot)| robot).collect();

@@ -103,6 +103,7 @@ fn newer_backup(state: &State, carried: CarriedOver) -> NewerBackup {
         problem,
         withheld_roles,
         returning_policies,
+        signed_out_users: _,
     } = carried;
     NewerBackup {
         name: backup,

@@ -51,7 +51,21 @@ impl Offboardings {
         }
     }
 
-    pub(crate) fn remove(&mut self, user: &str) {
+    /// The owner has the address back, but files may still name somebody who had it before them.
+    pub(crate) fn undo(&mut self, user: &str) {
+        match self.get(user) {
+            Some(undone) if !undone.unclear_entries.is_empty() => self.set(Offboarding {
+                user: undone.user.clone(),
+                begun_us: undone.begun_us,
+                entries: undone.unclear_entries.clone(),
+                is_ended: true,
+                ..Offboarding::default()
+            }),
+            Some(_) | None => self.remove(user),
+        }
+    }
+
+    fn remove(&mut self, user: &str) {
         self.0.remove(&UserName::folded(user));
     }
 }

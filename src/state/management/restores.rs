@@ -116,14 +116,12 @@ impl Management {
 }
 
 impl AgentHandler<'_> {
-    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it.
+    /// Deletes the row of a cluster, and its enrollment tokens.
     pub(crate) fn remove_managed(&mut self, id: &str) {
         if !self.entry.has(Feature::OwnRows) {
             self.keep_orphaned_locks_at_level_12(id);
         }
-        if self.management.clusters.get(id).is_some()
-            && self.entry.has(Feature::TokensEndWithClusters)
-        {
+        if self.entry.has(Feature::TokensEndWithClusters) {
             self.management.enrollment_tokens.retain(|token| token.cluster != id);
         } else if self.management.clusters.get(id).is_some() {
             self.management.enrollment_tokens.delete_used_reusable(id, None);

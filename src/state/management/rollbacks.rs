@@ -132,6 +132,7 @@ impl ReplicatedCommand for RecordRollback {
             && let Some(carried_over) = &self.carried_over
         {
             state.quarantine.set_carried_over(carried_over.clone());
+            state.repeat_sign_outs_of(carried_over);
             return Ok(());
         }
         // Another witness may have been faster.
@@ -160,6 +161,9 @@ impl ReplicatedCommand for RecordRollback {
             if let Some(carried_over) = self.carried_over.clone() {
                 state.quarantine.set_carried_over(carried_over);
             }
+        }
+        if let Some(carried_over) = &self.carried_over {
+            state.repeat_sign_outs_of(carried_over);
         }
         Ok(())
     }

@@ -87,7 +87,7 @@ impl PeopleHandler<'_> {
     /// Withdraws each key that may have signed an unexpired ID token of the user for a cluster, and
     /// returns whether there was such a key. pachd fetches the published keys at each login, but
     /// never asks whether a token is revoked.
-    pub(super) fn withdraw_keys_of(&mut self, user: &User) -> bool {
+    pub(crate) fn withdraw_keys_of(&mut self, user: &User) -> bool {
         let mut has_withdrawn = false;
         for key_use in KeyUse::ALL {
             let accounts = if self.entry.has(Feature::People) {

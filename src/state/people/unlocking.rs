@@ -268,7 +268,7 @@ impl ReplicatedCommand for ReleaseFromLock {
             // The earlier owner has returned with a new account, and gets whatever is left.
             state.people_handler().give_to_next_owner(&self.user);
             state.management.cancel_withdrawals(&self.user);
-            state.management.offboardings.remove(&self.user);
+            state.management.offboardings.undo(&self.user);
         } else {
             state.people_handler().release_address(&self.user)?;
         }

@@ -42,12 +42,14 @@ impl People<'_> {
         let Some(offboarding) = self.management.offboardings.get(principal) else {
             return Meaning::Itself;
         };
-        let added = changes
-            .iter()
-            .filter(|it| it.user == offboarding.user)
-            .flat_map(|it| &it.added_entries);
-        if offboarding.is_ended && !offboarding.entries.iter().chain(added).any(|it| it == entry) {
-            return Meaning::Itself;
+        let is_entry = |other: &String| other == entry;
+        if offboarding.is_ended && !offboarding.entries.iter().any(is_entry) {
+            let own_changes = changes.iter().filter(|change| change.user == offboarding.user);
+            let is_added = own_changes.flat_map(|change| &change.added_entries).any(is_entry);
+            return if is_added { Meaning::Leaver } else { Meaning::Itself };
+        }
+        if offboarding.unclear_entries.iter().any(is_entry) {
+            return Meaning::Leaver;
         }
         match self.present_name(offboarding) {
             Some(name) if UserName::are_same(&name, principal) => Meaning::Itself,

@@ -56,11 +56,19 @@ impl ReplicatedCommand for ChangeOffboarding {
             offboardings.set(Offboarding { user: self.user.clone(), entries, ..begun.clone() });
         }
         offboardings.modify(&self.user, |offboarding| {
+            // A new entry may be a copy of the earlier owner's, or be meant for the present one.
+            if offboarding.is_ended {
+                let is_new = |entry: &&String| !offboarding.entries.contains(entry);
+                offboarding
+                    .unclear_entries
+                    .extend(self.added_entries.iter().filter(is_new).cloned());
+            }
             let all = offboarding.entries.iter().chain(&self.added_entries);
             let kept: BTreeSet<&String> =
                 all.filter(|entry| !self.removed_entries.contains(entry)).collect();
             offboarding.entries =
                 kept.into_iter().take(limits::POLICIES_MAX + 1).cloned().collect();
+            offboarding.unclear_entries.retain(|entry| offboarding.entries.contains(entry));
         });
         if self.ends && offboardings.active(&self.user).is_some() {
             state.people_handler().give_to_next_owner(&self.user);
@@ -99,7 +107,7 @@ impl PeopleHandler<'_> {
             if lock.accounts.is_empty() {
                 self.end_offboarding(name);
             } else if self.management.offboardings.active(name).is_some() {
-                self.management.offboardings.remove(name);
+                self.management.offboardings.undo(name);
             }
         }
     }

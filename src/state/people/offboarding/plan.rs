@@ -72,8 +72,13 @@ impl State {
             let earlier = self.management.offboardings.active(user).cloned().unwrap_or_default();
             let accounts =
                 if person.accounts.is_empty() { earlier.accounts } else { person.accounts };
+            let unclear_entries = match self.management.offboardings.get(user) {
+                Some(ended) if ended.is_ended => ended.entries.clone(),
+                Some(_) | None => earlier.unclear_entries,
+            };
             let begun = Offboarding {
                 accounts,
+                unclear_entries,
                 is_move: earlier.is_move || matches!(successor, Successor::NewAddress(_)),
                 awaits_heir: earlier.awaits_heir || self.people().has_denied_heir(user, now),
                 ..Offboarding::default()

@@ -82,6 +82,7 @@ impl World {
             standing: Standing::Employed,
             is_in_group: self.random.random(),
             has_restored_groups: [false; 2],
+            restored_roles: Default::default(),
             is_released: false,
             has_returned: false,
             has_role_at_muster: false,
@@ -112,7 +113,11 @@ impl World {
             && provider != Provider::Nameless
             && (provider != Provider::Oidc || login.generation == self.truth.generation);
         let is_silent = self.now() - login.time > 90 * DAY;
-        if !(person.is_locked() || login.address != *address || is_silent || has_other_name) {
+        let has_evidence =
+            person.is_locked() || login.address != *address || is_silent || has_other_name;
+        // A restore has lost the only logins with this address.
+        let is_unknown = login.address != *address && person.address == *address;
+        if !has_evidence || is_unknown || self.truth.untraceable.contains(address) {
             return Ok(());
         }
         self.join(Some((address.clone(), provider)))
@@ -161,7 +166,13 @@ impl World {
         if self.truth.holders.insert(person.address.clone(), id).is_some_and(|it| it != id) {
             self.forget_cluster_backups();
         }
-        self.truth.logins.insert(id, Login { time: issued, address: person.address, generation });
+        let login = Login { time: issued, address: person.address.clone(), generation };
+        if let Some(last) = self.truth.logins.insert(id, login)
+            && last.generation != generation
+            && last.address != person.address
+        {
+            self.truth.untraceable.insert(last.address);
+        }
         let person = &mut self.truth.persons[id];
         person.has_restored_groups[cluster] = false;
         person.tokens.push(Token { cluster, text, issued, is_restored: false, is_ended: false });

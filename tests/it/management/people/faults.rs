@@ -60,6 +60,8 @@ impl World {
         self.break_promises(|grant| grant.cluster == Some(cluster));
         for person in &mut self.truth.persons {
             person.has_restored_groups[cluster] = true;
+            let projects = self.members[cluster].pachd.lock().projects_of(&person.principal());
+            person.restored_roles[cluster].extend(projects);
             for token in person.tokens.iter_mut().filter(|it| it.cluster == cluster) {
                 (token.is_restored, token.is_ended) = (true, false);
             }
@@ -111,15 +113,6 @@ impl World {
 
         for id in 0..self.truth.persons.len() {
             self.provision(id);
-            // A restore takes over locks, but no sign-outs.
-            let person = &mut self.truth.persons[id];
-            for token in &mut person.id_tokens {
-                token.is_ended = false;
-            }
-            for token in &mut person.tokens {
-                token.is_ended &=
-                    !self.members[token.cluster].pachd.lock().tokens.contains_key(&token.text);
-            }
         }
         for id in 0..self.truth.persons.len() {
             let person = &self.truth.persons[id];

@@ -30,7 +30,10 @@ impl World {
                 bound.extend(all.map(|project| (cluster.to_owned(), subject.clone(), project)));
             }
         }
-        for token in self.truth.persons.iter().flat_map(|person| &person.tokens) {
+        let tokens = self.truth.persons.iter().flat_map(|person| {
+            person.tokens.iter().filter(|token| !self.is_restored_for_former_address(person, token))
+        });
+        for token in tokens {
             let Some(projects) = self.projects_of(token) else { continue };
             let subject = self.members[token.cluster].pachd.lock().tokens[&token.text].clone();
             let cluster = CLUSTERS[token.cluster];

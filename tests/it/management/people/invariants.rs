@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use muster_state::auth::bindings::Resource;
 
 use super::events::{DAY, HOUR};
-use super::truth::{GROUP_PROJECT, PersonId, Provider, Standing, Token};
+use super::truth::{GROUP_PROJECT, Person, PersonId, Provider, Standing, Token};
 use super::{CLUSTERS, World};
 
 /// Pachyderm's default.
@@ -46,7 +46,13 @@ impl World {
             // The restored state knows neither the heir nor that the roles of the address are theirs.
             let is_forgotten =
                 self.truth.logins.get(&id).is_none_or(|login| self.now() - login.time > 90 * DAY);
-            Invariant::Admitted.require(is_heir || is_forgotten, || format!("{id} is denied"))?;
+            // A lock without a later login is evidence of an heir, also if its person has a new account.
+            let person = &self.truth.persons[id];
+            let is_new_after_lock = person.has_returned
+                && self.truth.logins.get(&id).is_some_and(|it| it.generation != person.generation);
+            Invariant::Admitted.require(is_heir || is_forgotten || is_new_after_lock, || {
+                format!("{id} is denied")
+            })?;
 
             let server = self.server.lock();
             let is_named = server
@@ -105,15 +111,18 @@ impl World {
         (self.now() - token.issued < TOKEN_LIFETIME).then(|| pachd.projects_of(subject))
     }
 
+    /// A restored database has brought back the token of a former address, which is not locked.
+    pub(super) fn is_restored_for_former_address(&self, person: &Person, token: &Token) -> bool {
+        let pachd = self.members[token.cluster].pachd.lock();
+        token.is_restored && pachd.tokens.get(&token.text) != Some(&person.principal())
+    }
+
     fn check_tokens(&self, id: PersonId) -> Result<(), Violation> {
         let person = &self.truth.persons[id];
         for token in person.tokens.iter().filter(|it| !self.members[it.cluster].is_away) {
             let Some(projects) = self.projects_of(token) else { continue };
             let cluster = CLUSTERS[token.cluster];
-            // A restored database has brought back the token of a former address, which is not locked.
-            let is_of_former_address =
-                self.members[token.cluster].pachd.lock().tokens[&token.text] != person.principal();
-            let is_excused = is_of_former_address && token.is_restored;
+            let is_excused = self.is_restored_for_former_address(person, token);
             Invariant::OwnRolesOnly.require(!person.is_locked() || is_excused, || {
                 format!("the leaver {id} has a token of {cluster}")
             })?;
@@ -124,6 +133,7 @@ impl World {
                     person.is_in_group || person.has_restored_groups[token.cluster]
                 } else {
                     self.truth.grants[&project].owner == Some(id)
+                        || person.restored_roles[token.cluster].contains(&project)
                 };
                 Invariant::OwnRolesOnly
                     .require(is_own, || format!("{id} can use {project} in {cluster}"))?;

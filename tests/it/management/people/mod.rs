@@ -17,6 +17,7 @@ mod events;
 mod faults;
 mod history;
 mod invariants;
+mod real_pachd;
 mod server;
 mod truth;
 
@@ -125,11 +126,12 @@ fn leavers_stay_gone_and_nobody_else_is_kept_out() {
 
     let mut failures = failures.into_inner();
     failures.sort_by_key(|(story, ..)| story.len());
-    let shortest = failures.iter().take(5).map(|(story, seed, violation)| {
+    let shortest = failures.iter().take(8).map(|(story, seed, violation)| {
         format!("{}\nseed {seed}: {:?}: {}", story.join("\n"), violation.invariant, violation.text)
     });
     let shortest = Vec::from_iter(shortest).join("\n\n");
-    assert!(failures.is_empty(), "{} seeds fail:\n{shortest}", failures.len());
+    let seeds = Vec::from_iter(failures.iter().map(|(_, seed, _)| seed));
+    assert!(seeds.is_empty(), "the seeds {seeds:?} fail:\n{shortest}");
 }
 
 /// Release 0.13.0 had the first two of these faults.

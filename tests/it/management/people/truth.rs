@@ -1,6 +1,6 @@
 //! What has happened to each person, written down without asking Muster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const GROUP: &str = "data";
 /// A policy gives the group a role here.
@@ -72,6 +72,8 @@ pub(super) struct Person {
     pub(super) is_in_group: bool,
     /// By cluster: a restore of its database may have brought the membership back.
     pub(super) has_restored_groups: [bool; 2],
+    /// By cluster: the projects on which a restore of its database has left the person a role.
+    pub(super) restored_roles: [BTreeSet<String>; 2],
     pub(super) is_released: bool,
     pub(super) has_returned: bool,
     pub(super) has_role_at_muster: bool,
@@ -126,6 +128,8 @@ pub(super) struct Truth {
     pub(super) holders: BTreeMap<String, PersonId>,
     /// The last login of each person that a restore has not lost.
     pub(super) logins: BTreeMap<PersonId, Login>,
+    /// A restore has lost that their owners gave them up, and a new account cannot show that again.
+    pub(super) untraceable: BTreeSet<String>,
     /// Of `Provider::Oidc`.
     pub(super) generation: u32,
 }
