@@ -289,14 +289,18 @@ impl State {
         Ok(())
     }
 
-    /// SHA-256 over the state without log index, time, quarantine, the health of clusters,
-    /// incidents, the history of access and the deliveries of notifications: equal before and after a restore.
+    /// SHA-256 over what is equal before and after a restore. It leaves out what a group writes by itself: log
+    /// index, time, quarantine, health, incidents, deliveries, and the leader's own observations in the history.
     pub fn content_digest(&self) -> Digest {
         let mut hash = Sha256::new();
         for record in
             self.records().map(|record| self.comparable(record)).filter_map(restorable_content)
         {
             hash.update(record.encode_length_delimited_to_vec());
+        }
+        for (cluster, change) in self.management.history().reported_changes() {
+            hash.update(cluster);
+            hash.update(change.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
     }

@@ -86,9 +86,10 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
 /// What an answer about the past can and cannot know. None for an answer about the present.
 pub fn history_text(first: &ListAccessResponse) -> Option<String> {
     first.history_starts_at.map(|start| format!(
-        "The history begins at {}. Policies, locks and lost groups are exact to seconds. Direct grants are seen \
-         within five minutes, and a second later for each repo beyond 200. New members, and anything during an \
-         outage of Muster or with an agent before 0.14.0, can be an hour late. A shorter role may be missing.",
+        "The history begins at {}. Policies, locks and lost groups are exact to seconds.\n\
+         Direct grants are seen within five minutes, and a second later for each repo beyond 200.\n\
+         New members, and anything during an outage of Muster or with an agent before 0.14.0, can be an hour late.\n\
+         A shorter role may be missing.",
         rfc3339(Some(start))
     ))
 }

@@ -17,6 +17,7 @@ mod requests;
 mod resources;
 mod restore;
 mod restored_audit_log;
+mod restored_history;
 mod subprocess;
 mod test_run;
 mod volumes;

@@ -22,6 +22,7 @@ use super::auth::{self, RootConnection};
 use super::environment::path_text;
 use super::replicas::{Replicas, save_snapshot};
 use super::restored_audit_log::AuditLog;
+use super::restored_history::History;
 use super::subprocess::run_program;
 
 /// On the loopback interface: gRPC, probes, peers.
@@ -52,6 +53,7 @@ pub(super) async fn check_restore(replicas: &Replicas, at: usize) -> Result<(), 
     AuditLog::take_from(&mut restored)
         .check_continues(&saved_audit_log)
         .map_err(|reason| format!("the audit log of the restored group is wrong: {reason}"))?;
+    History::take_from(&mut restored).check_continues(&History::take_from(&mut saved))?;
     compare_records(&saved, &restored)
 }
 
@@ -145,11 +147,9 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
     let begin = chunks.iter().position(is_summary).ok_or("the snapshot contains no state")?;
 
     let own = |record: &Record| {
-        // A restore records the time whose changes it has lost, and a start adds a gap. The history of
-        // access grows by itself.
+        // A restore records the time whose changes it has lost, and a start adds a gap.
         if let Some(Kind::Management(records)) = &record.kind {
-            let is_history = records.history.is_some() || !records.history_parts.is_empty();
-            return is_history || !records.lost.is_empty() || !records.gaps.is_empty();
+            return !records.lost.is_empty() || !records.gaps.is_empty();
         }
         matches!(
             record.kind,

@@ -19,6 +19,7 @@ async fn a_direct_grant_and_its_removal_appear_with_their_times() {
         pachd.set_roles("salaries", "user:alan@x.example", roles);
         let history = admin.run("access list --project salaries --since 1d --refresh");
         assert!(history.out.contains("alan"), "{history:?}");
+        assert!(history.out.lines().all(|line| line.len() <= 140), "{}", history.out);
     }
     assert!(!admin.ok("access list --project salaries").contains("alan"));
 

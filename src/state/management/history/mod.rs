@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::{
-    AccessFact, AccessHistoryPart, AccessHistoryState, RecordAccessFacts, Rejection, UnrecordedTime,
+    AccessChange, AccessFact, AccessFactKind, AccessHistoryPart, AccessHistoryState,
+    RecordAccessFacts, Rejection, UnrecordedTime,
 };
 use muster_types::v1::AccessFacts;
 
@@ -33,6 +34,13 @@ pub const OWN_SCOPE: &str = "";
 pub const RECORD_INTERVAL_MAX: Duration = Duration::from_mins(25);
 /// Agents read their clusters only once in this time, so a shorter outage hides nothing.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_hours(1);
+
+/// The changes in one part of a snapshot.
+pub fn changes_in(part: &AccessHistoryPart) -> Vec<AccessChange> {
+    let mut changes = part.block.as_ref().map_or_default(blocks::unpack);
+    changes.extend_from_slice(&part.changes);
+    changes
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct AccessHistory {
@@ -61,6 +69,19 @@ impl AccessHistory {
 
     pub fn scopes(&self) -> impl Iterator<Item = (&str, &ScopeHistory)> {
         self.scopes.iter().map(|(id, scope)| (id.as_str(), scope))
+    }
+
+    /// The changes that come from the agents' reports, with their clusters.
+    pub(crate) fn reported_changes(&self) -> impl Iterator<Item = (&str, AccessChange)> {
+        let is_reported = |change: &AccessChange| {
+            let kind = change.fact.as_ref().map(AccessFact::kind).unwrap_or_default();
+            [AccessFactKind::DirectRole, AccessFactKind::AgentRole, AccessFactKind::Member]
+                .contains(&kind)
+        };
+        let clusters = self.scopes().filter(|(id, _)| *id != OWN_SCOPE);
+        clusters.flat_map(move |(id, scope)| {
+            scope.changes().filter(is_reported).map(move |change| (id, change))
+        })
     }
 
     pub(super) fn note_unrecorded(&mut self, after: LogTime, until: LogTime) {
