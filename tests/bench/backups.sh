@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
 # Measures what backups cost a replica with a long history: one backup, and a new leader's start among 10 backups.
 # The rest of that leader's first hour is one more backup. 800,000 audit records are 400 days of 1,000 logins.
-# The fleet has 300 simulated clusters and 2,000 users. The backups are encrypted, and go to a local S3 server.
+# For 300 simulated clusters, the fleet has 2,000 users and 200,000 changes of access. The backups are encrypted,
+# and go to a local S3 server.
 #
-# Usage: tests/bench/backups.sh [RECORDS]
+# Usage: tests/bench/backups.sh [RECORDS [CLUSTERS]]
 # Needs curl and tests/s3/install; builds the profile `release` (or uses MUSTER=path), and the tests.
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
 source "$(dirname "$0")/common.sh"
 
 records=${1:-800000}
+clusters=${2:-300}
 s3=127.0.0.1:$((port + 40))
 export AWS_ENDPOINT_URL=http://$s3 AWS_ALLOW_HTTP=true AWS_ACCESS_KEY_ID=made-up AWS_SECRET_ACCESS_KEY=made-up
 export MUSTER_ADDRESS=grpc://127.0.0.1:$port MUSTER_TOKEN_FILE=$work/token
@@ -24,7 +26,7 @@ LICENSE_KEY=$license ENTERPRISE_SECRET=bench ACTIVATE_AUTH=true AUTH_ROOT_TOKEN=
 wait_ready
 agents=("$muster" bench agents --token-file "$work/token" --target "$MUSTER_ADDRESS" --warm-up 0)
 retry "${agents[@]}" --clients 1 --seconds 1
-"${agents[@]}" --clients 300 --users 2000 --seconds 20 >/dev/null 2>&1 || true
+"${agents[@]}" --clients "$clusters" --users $((clusters * 20 / 3)) --seconds 20 >/dev/null 2>&1 || true
 "$muster" snapshot save "$work/young.snap" >/dev/null 2>&1
 stop m0
 rm -r "$work/m0"

@@ -13,6 +13,7 @@ pub mod reported;
 mod round;
 pub mod scan;
 mod sign_outs;
+mod unstored_dns;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

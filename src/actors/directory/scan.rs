@@ -21,6 +21,8 @@ use muster_state::provider::inheritance::{AddressClaim, Claimant};
 use muster_state::{LogTime, State, limits};
 use tokio::time::{Instant, timeout_at};
 
+use super::unstored_dns;
+
 const PARALLEL_CONNECTIONS: usize = 4;
 /// The accounts are spread over connections, because each has a limit on its time and its bytes.
 const USERS_PER_CONNECTION: usize = 500;
@@ -125,7 +127,7 @@ impl<'a> DirectoryScan<'a> {
         &self,
         accounts: Vec<&'a Account>,
     ) -> Result<Vec<&'a Account>, ConnectorError> {
-        let known: Vec<_> = accounts.iter().copied().map(KnownAccount::of).collect();
+        let known: Vec<_> = accounts.iter().copied().map(unstored_dns::known_account).collect();
         let answers = self.look_up(&known, LookupScope::KnownGroups).await?;
         let directory_status = self.state.directory_view().directory_status(self.id);
 
@@ -152,7 +154,7 @@ impl<'a> DirectoryScan<'a> {
         accounts: &[&Account],
         scope: LookupScope,
     ) -> Result<Answers, ConnectorError> {
-        let known: Vec<_> = accounts.iter().copied().map(KnownAccount::of).collect();
+        let known: Vec<_> = accounts.iter().copied().map(unstored_dns::known_account).collect();
         let directory_status = self.state.directory_view().directory_status(self.id);
         let mut accounts = accounts.iter();
 
@@ -232,6 +234,9 @@ impl<'a> DirectoryScan<'a> {
         let entry_id = entry.stable_id.clone().filter(|id| id != user_id).unwrap_or_default();
         let has_moved =
             current_address(account).is_some_and(|it| !UserName::are_same(&it.email, email));
+        if !self.state.has(Feature::EntryPlaces) {
+            unstored_dns::remember(account, &entry.dn);
+        }
         let has_new_dn = self.state.has(Feature::EntryPlaces)
             && entry.dn != account.entry_dn
             && entry.dn.len() <= limits::TEXT_BYTES_MAX;

@@ -56,12 +56,12 @@ fn azure(endpoint: &str, more: &[(&str, &str)]) -> Environment {
     environment(&[&usual, more].concat())
 }
 
-fn every_second(to: &str, env: Environment) -> Replicas {
+pub(super) fn every_second(to: &str, env: Environment) -> Replicas {
     Replicas::start_with(1, Setup { env, ..setup("@every 1s", to, &["--backup-keep=1"]) })
 }
 
 /// Scheduled and manual backups, retention and a restore.
-async fn use_destination(to: &str, env: Environment) {
+pub(super) async fn use_destination(to: &str, env: Environment) {
     let cli = Cli::with_environment(env.clone());
     let mut replicas = every_second(to, env);
     let secret = register_cluster(&replicas).await;

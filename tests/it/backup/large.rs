@@ -1,6 +1,7 @@
 //! Gives the benchmark of backups a long history.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use muster_backup::disaster_recovery;
@@ -8,15 +9,50 @@ use muster_base::secrets::entropy;
 use muster_cluster::client_sessions::StateSnapshot;
 use muster_cluster::snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore as _};
 use muster_log::command::Kind;
-use muster_log::{Command, Context, Internal, RecordCalls, ServedCall};
+use muster_log::{
+    AccessFactKind, Command, Context, Internal, ObservedFacts, RecordAccessFacts, RecordCalls,
+    ServedCall,
+};
 use muster_replica::Machine;
-use muster_state::limits;
+use muster_state::management::history::facts;
 use muster_state::secret::token_digest;
+use muster_state::{State, limits};
 
-/// Writes a copy of a snapshot with the audit records of so many logins.
+/// In each cluster, so many memberships begin and end. That makes 200,000 changes for 300 clusters.
+const MEMBERSHIPS: usize = 333;
+
+fn internal(kind: Kind) -> Command {
+    let who = Some(muster_log::caller::Who::Internal(Internal::AuthServer.into()));
+    Command { kind: Some(kind), caller: Some(muster_log::Caller { who }), ..Command::default() }
+}
+
+fn add_access_changes(state: &mut State) {
+    let clusters: Vec<String> = state.fleet().iter().map(|(id, _)| id.to_owned()).collect();
+    for cluster in &clusters {
+        for number in 0..MEMBERSHIPS {
+            let user = u16::from_be_bytes(entropy::bytes::<2>()) % 2000;
+            let user = format!("user:employee{user}@company.example");
+            let fact =
+                facts::about(AccessFactKind::NextMember, &user, &format!("group:team{number}"));
+            let scope = || ObservedFacts { cluster: cluster.clone(), ..ObservedFacts::default() };
+            let scopes = vec![
+                ObservedFacts { begun: vec![fact.clone()], ..scope() },
+                ObservedFacts { ended: vec![fact], ..scope() },
+            ];
+            let command = internal(Kind::RecordAccessFacts(RecordAccessFacts { scopes }));
+            state.apply(&command, state.index() + 1, state.time() + Duration::from_micros(1));
+        }
+    }
+    let scopes = state.management().history().scopes();
+    let changes: usize = scopes.map(|(_, scope)| scope.changes().count()).sum();
+    assert!(changes >= clusters.len() * MEMBERSHIPS * 2, "{changes}");
+}
+
+/// Writes a copy of a snapshot with a history of access, and the audit records of so many logins.
 fn add_logins(snapshot: &Path, token: &str, count: usize, out: &Path) {
     let loaded = disaster_recovery::verify(snapshot).unwrap();
     let mut state = loaded.state;
+    add_access_changes(&mut state);
     let login = |number: usize| {
         // Real requests have random IDs and ports, which cannot be compressed.
         let [user, port, ..] = entropy::bytes::<2>().map(usize::from);
@@ -39,13 +75,7 @@ fn add_logins(snapshot: &Path, token: &str, count: usize, out: &Path) {
     };
     for start in (0..count).step_by(limits::AUDIT_CALLS_MAX) {
         let calls = (start..count.min(start + limits::AUDIT_CALLS_MAX)).map(login).collect();
-        let command = Command {
-            kind: Some(Kind::RecordCalls(RecordCalls { calls })),
-            caller: Some(muster_log::Caller {
-                who: Some(muster_log::caller::Who::Internal(Internal::AuthServer.into())),
-            }),
-            ..Command::default()
-        };
+        let command = internal(Kind::RecordCalls(RecordCalls { calls }));
         state.apply(&command, state.index() + 1, state.time());
     }
     assert!(state.audit().len() > count);

@@ -7,5 +7,6 @@ mod emulators;
 mod encryption;
 mod large;
 mod levels;
+mod minio;
 mod restore;
 mod scheduled;

@@ -56,7 +56,8 @@ impl Kubectl {
     }
 
     pub(super) fn create_namespace_if_missing(&self) -> Result<(), Failure> {
-        if self.get("namespace", &self.namespace)?.is_none() {
+        // Whoever may not read namespaces works in one that exists.
+        if let Ok(None) = self.get("namespace", &self.namespace) {
             self.run(&["create", "namespace", &self.namespace], "")?;
         }
         Ok(())

@@ -152,7 +152,7 @@ impl Service for Generic {
             preferred_username: text(&keys.preferred_username),
             email_verified: user
                 .get(&keys.email_verified)
-                .map_or(keys.is_verified_by_default, |it| *it == true),
+                .map_or(keys.is_verified_by_default, |it| *it == true || *it == "true"),
             groups,
             ..identity(id, text(&keys.username), email)
         })
