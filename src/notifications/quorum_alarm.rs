@@ -50,6 +50,18 @@ impl QuorumAlarm {
         alarm
     }
 
+    /// For a receiver to which no replica is known to have sent the alert, as after all replicas were down. A
+    /// person would look in vain for the alert that a resolution belongs to, and is told of the outage instead.
+    pub fn report_for(&self, receiver: &ReceiverRecord, state: &State) -> Option<Message> {
+        let message = self.message_for(receiver, state)?;
+        let (Message::Digest(_), Some(end)) = (&message, self.incident.updates.last()) else {
+            return Some(message);
+        };
+        let time = self.incident.opened();
+        let outage = Event { time, severity: Severity::Warning, ..Event::clone(&end.event) };
+        Some(Message::Digest(vec![Notice::Event(Arc::new(outage))]))
+    }
+
     /// `None` if the receiver does not get critical incidents about Muster.
     pub fn message_for(&self, receiver: &ReceiverRecord, state: &State) -> Option<Message> {
         if receiver.disabled || !Route::of(receiver)?.matches(&self.incident, None) {
@@ -107,6 +119,24 @@ mod tests {
         assert_eq!(page(QuorumAlarm::raised("b", LogTime::from_micros(2))), (action, key.clone()));
         let resolved = QuorumAlarm::resolved("b", LogTime::from_micros(2), LogTime::from_micros(3));
         assert_eq!(page(resolved), (PageAction::Resolve, key));
+    }
+
+    #[test]
+    fn people_who_got_no_alert_are_told_when_the_outage_was() {
+        let (start, end) = (LogTime::from_seconds(3600), LogTime::from_seconds(4200));
+        let alarm = QuorumAlarm::resolved("a", start, end);
+        let report = |kind| alarm.report_for(&receiver(kind, ""), &State::default());
+        let Some(Message::Digest(notices)) = report(ReceiverKind::Slack) else { panic!() };
+        assert_eq!(crate::text::overview(&notices), "[warning] Muster was unavailable");
+        assert_eq!(
+            crate::text::lines(&notices[0], None),
+            [
+                "[warning] Muster had no majority of its voters for 10m, and has one again",
+                "Time: 1970-01-01T01:00:00Z"
+            ]
+        );
+        let page = report(ReceiverKind::Pagerduty);
+        assert!(matches!(page, Some(Message::Page { action: PageAction::Resolve, .. })));
     }
 
     #[test]

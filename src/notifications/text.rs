@@ -281,7 +281,12 @@ fn tag(notice: &Notice) -> &'static str {
 }
 
 fn problem_title(notice: &Notice) -> String {
-    let Some(incident) = notice.incident() else { return notice.event().type_name() };
+    let Some(incident) = notice.incident() else {
+        return match notice.event().kind() {
+            FleetEventKind::QuorumRestored => "Muster was unavailable".to_owned(),
+            _ => notice.event().type_name(),
+        };
+    };
     let title = if has_own_heading(notice) {
         shorten(&Summary::of(incident).title)
     } else if notice.is_start() {

@@ -12,6 +12,7 @@
 mod member_reports;
 mod outside_view;
 mod replica_health;
+mod returning_regions;
 mod server_events;
 
 use std::time::Duration;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 use self::member_reports::MemberReports;
 use self::outside_view::{CheckPublicAddress, CheckReachability, OutsideView};
 use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
+use self::returning_regions::ReturningRegions;
 pub use self::server_events::{BackupFailed, BackupWritten};
 use self::server_events::{ServerEvents, WriteEvents};
 use super::{ENTRY_TIMEOUT, own_call};
@@ -59,6 +61,7 @@ struct Leadership {
     schedule: EvaluationSchedule,
     members: MemberReports,
     availability_reported_at: Option<Instant>,
+    returning_regions: ReturningRegions,
 }
 
 accept_commands!(MonitorActor, muster_state::owner::Monitor);
@@ -131,6 +134,7 @@ impl Leadership {
             schedule: EvaluationSchedule::default(),
             members,
             availability_reported_at: None,
+            returning_regions: ReturningRegions::default(),
         })
     }
 
@@ -152,6 +156,9 @@ impl Leadership {
 
         let members =
             self.members.due_report(&server.replica, &state, server.delays(), Instant::now());
+        if members.is_empty() && self.returning_regions.are_awaited(monitoring, now) {
+            return self;
+        }
         let has_due_window = monitoring.planned_silences().is_due(now);
         let interval = REPORT_INTERVAL.min(grace / 4);
         let gap_max = interval + REPORT_DELAY_MAX;

@@ -42,6 +42,8 @@ pub(super) struct QuorumWatch {
     alerted: BTreeSet<u64>,
     /// The receivers to which this replica owes the resolution.
     unresolved: BTreeSet<u64>,
+    /// Those of them to which no replica is known to have sent the alert.
+    unalerted: BTreeSet<u64>,
     /// The receivers whose resolution this replica has recently taken on, and when.
     claimed: BTreeMap<u64, Instant>,
     recoveries: Recoveries,
@@ -103,7 +105,9 @@ impl QuorumWatch {
             let is_claimed = |id: &u64| {
                 self.claimed.contains_key(id) || peers.iter().any(|peer| peer.has_alerted(*id))
             };
-            receivers.extend(recovery.receivers.into_iter().filter(|id| !is_claimed(id)));
+            let unclaimed = recovery.receivers.into_iter().filter(|id| !is_claimed(id));
+            self.unalerted = unclaimed.filter(|id| !receivers.contains(id)).collect();
+            receivers.extend(&self.unalerted);
             self.since = recovery.outage_start;
         }
         self.claimed.extend(receivers.iter().map(|id| (*id, now)));
@@ -123,6 +127,7 @@ impl QuorumWatch {
         if self.alerted.is_empty() {
             self.since = state.time();
             self.claimed.clear();
+            self.unalerted.clear();
         }
         let alarm = if reachability.may_serve_without_this_replica() {
             QuorumAlarm::cut_off(server.replica.name(), self.since)
@@ -165,7 +170,12 @@ impl QuorumWatch {
 
         let alerted = state.receivers().iter().filter(|it| self.unresolved.contains(&it.id));
         let deliveries = alerted.filter_map(|receiver| {
-            Some(send(server, &state, receiver, alarm.message_for(receiver, &state)?))
+            let message = if self.unalerted.contains(&receiver.id) {
+                alarm.report_for(receiver, &state)
+            } else {
+                alarm.message_for(receiver, &state)
+            };
+            Some(send(server, &state, receiver, message?))
         });
 
         // A receiver that refuses the message would also refuse its repetition.

@@ -1,6 +1,7 @@
 //! The events as users see them. The log stores each stage of an outage, because the states and the
 //! notifications follow from them, but users get one event for its start and one for its end. The
-//! start tells what the later stages have notified.
+//! start names the incident that a later stage has opened. An incident that opens after a silence, or
+//! after another incident, has an event of its own.
 
 use std::sync::Arc;
 
@@ -37,17 +38,36 @@ impl EventLog {
     pub fn repeats_outage(&self, event: &Event) -> bool {
         match &event.details {
             Details::Outage(outage) => {
-                let has_worked =
-                    matches!(outage.previous, Some(Status::Healthy | Status::Recovering));
                 let earlier = self.last_change(event).and_then(|it| it.details.outage());
                 // The first report of a failure is news, even if the cluster was unknown before.
-                !has_worked && earlier.is_some_and(|it| it.is_down() || !outage.is_down())
+                !has_worked(outage)
+                    && earlier.is_some_and(|it| it.is_down() || !outage.is_down())
+                    && !self.opens_late_incident(event)
             }
             Details::Recovered { .. } => {
                 self.last_change(event).is_some_and(|it| it.kind() == Kind::ClusterRecovered)
             }
             _ => false,
         }
+    }
+
+    fn opens_late_incident(&self, stage: &Event) -> bool {
+        if stage.incident.is_none() {
+            return false;
+        }
+        let mut earlier = stage;
+        while let Some(previous) = self.last_change(earlier)
+            && let Some(outage) = previous.details.outage()
+        {
+            if previous.incident.is_some() || previous.suppressed.is_some() {
+                return previous.incident != stage.incident;
+            }
+            if has_worked(outage) {
+                break;
+            }
+            earlier = previous;
+        }
+        false
     }
 
     /// The event with the severity and the incident that its outage has reached.
@@ -89,6 +109,11 @@ impl EventLog {
         let mut events = earlier.rev().filter_map(|(_, sequence)| self.get(*sequence));
         events.find(|it| says_whether_it_works(it)).map(Arc::as_ref)
     }
+}
+
+/// Whether the cluster worked until this stage.
+fn has_worked(outage: &Outage) -> bool {
+    matches!(outage.previous, Some(Status::Healthy | Status::Recovering))
 }
 
 fn says_whether_it_works(event: &Event) -> bool {

@@ -193,7 +193,7 @@ fn plain_sentence(kind: Kind, clusters: &str, subject: &str, duration: &str) -> 
         Kind::UserUnlocked => format!("{subject} unlocked"),
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
         Kind::QuorumRestored => {
-            format!("Muster has a majority of its voters again after {duration}")
+            format!("Muster had no majority of its voters for {duration}, and has one again")
         }
         _ => "unknown event".to_owned(),
     }

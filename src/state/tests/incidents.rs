@@ -146,6 +146,18 @@ fn the_start_of_an_outage_shows_what_it_has_notified() {
 }
 
 #[test]
+fn each_incident_after_a_silence_has_an_event_at_its_own_time() {
+    let silences = "210 attributes a muted=yes\n220 attributes a muted=no";
+    let replica = monitored(&format!("{PAYROLL}{silences}"), 300);
+    let events = replica.state.events();
+    let outages = events.of_cluster("a").filter(|it| it.details.outage().is_some());
+    let shown: Vec<_> = outages.filter(|it| !events.repeats_outage(it)).collect();
+    let incidents: Vec<_> = shown.iter().map(|it| events.with_later_stages(it).incident).collect();
+    assert_eq!(incidents, [Some(1), Some(2)]);
+    assert_eq!(shown[1].time, replica.state.incidents().get(2).unwrap().opened());
+}
+
+#[test]
 fn a_cluster_that_is_never_heard_is_an_incident() {
     let replica = monitored("1 add a x secret=s\n300 heartbeat a/s", 301);
     assert_eq!(timelines(&replica), ["a Critical: 196 ClusterSilent, 300 ClusterFirstHeartbeat"]);
