@@ -10,13 +10,8 @@ use crate::plan_warnings::about;
 
 pub(crate) const RESTORED_BY_APPLY: &str = "the next muster apply restores it";
 
-/// The key under which the state remembers that a file declares an entry.
-pub(crate) fn key<K: Kind>(name: &str) -> String {
-    format!("{}:{name}", K::NOUN)
-}
-
 pub(crate) fn warning_if_declared<K: Kind>(state: &State, name: &str) -> Option<Warning> {
-    state.management().declared().contains(&key::<K>(name)).then(|| warning(K::NOUN, name))
+    K::is_declared(state, name).then(|| warning(K::NOUN, name))
 }
 
 fn warning(noun: &str, name: &str) -> Warning {

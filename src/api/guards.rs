@@ -7,7 +7,7 @@ use std::fmt;
 use muster_actors::context::ServerContext;
 use muster_identity::connectors::job::JOB_DOMAIN;
 use muster_log::Account;
-use muster_proto::v1::{Effect, EffectKind};
+use muster_proto::v1::{CountConnectorUsersResponse, Effect, EffectKind};
 use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
@@ -96,13 +96,24 @@ pub(crate) fn is_last_administrator(state: &State, user: &str) -> bool {
 
 /// The deleted connector at which the caller has all its accounts.
 pub(crate) fn deleted_own_connector<'a>(run: &'a DryRun<'_>) -> Option<&'a str> {
-    let caller = run.caller_subject().filter(|name| UserName::is_user(name))?;
-    deleted_connectors(run.before, &run.after).find(|id| {
-        run.before.accounts().accounts_at(id).any(|account| {
-            user_of(account).is_some_and(|user| user == caller)
-                && !run.before.people().has_other_account(account)
-        })
-    })
+    deleted_connectors(run.before, &run.after).find(|id| count_users(run, id).caller_leaves)
+}
+
+/// The users whom the deletion of a connector affects.
+pub(crate) fn count_users(run: &DryRun<'_>, connector: &str) -> CountConnectorUsersResponse {
+    let people = run.before.people();
+    let own =
+        run.caller_subject().and_then(|name| people.find_person(name).ok()).unwrap_or_default();
+    let mut count = CountConnectorUsersResponse::default();
+    for account in run.search.scan(run.before.accounts().accounts_at(connector)) {
+        if people.has_other_account(account) {
+            count.remaining += 1;
+        } else {
+            count.leaving += 1;
+            count.caller_leaves |= own.has_account(AccountRef::of_row(account));
+        }
+    }
+    count
 }
 
 fn deleted_connectors<'a>(before: &'a State, after: &State) -> impl Iterator<Item = &'a str> {

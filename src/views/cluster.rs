@@ -43,6 +43,8 @@ pub struct Cluster {
     pub tier: String,
     pub labels: BTreeMap<String, String>,
     pub reported_labels: Vec<String>,
+    /// Whether a file of `muster apply` declares these attributes.
+    pub declared: bool,
 
     #[serde(with = "json")]
     pub last_heartbeat: Option<Timestamp>,
@@ -146,6 +148,7 @@ impl From<FleetCluster> for Cluster {
             tier: message.tier,
             labels: message.labels,
             reported_labels: message.reported_labels,
+            declared: message.declared,
             last_heartbeat: message.last_heartbeat,
             missed: message.missed,
             state_since: message.state_since,

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_proto::v1::{Effect, EffectKind, Effects, PlanResponse};
 use muster_system::saturating_cast;
+use tonic::Status;
 
 /// IDs in an effect.
 const IDS_MAX: usize = 10;
@@ -71,6 +72,14 @@ impl EffectSum {
 fn key_of(effect: &Effect) -> (i32, Vec<String>) {
     let texts = [&effect.name, &effect.project, &effect.severity].into_iter();
     (effect.kind, texts.chain(&effect.roles).chain(&effect.principals).cloned().collect())
+}
+
+/// The error of the first step that would fail, or else the plan.
+pub fn first_failure(plan: PlanResponse) -> Result<PlanResponse, Status> {
+    match plan.failures.first() {
+        Some(failure) => Err(Status::new(failure.code.into(), failure.message.clone())),
+        None => Ok(plan),
+    }
 }
 
 /// Splits effects into what must stay the same until their confirmation, and the numbers of incidents

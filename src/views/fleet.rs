@@ -65,6 +65,23 @@ pub fn source_name(source: IntervalSource) -> &'static str {
     }
 }
 
+/// What became of an event. Only its incident knows whether a receiver has got it.
+pub fn event_outcome(event: &FleetEvent) -> String {
+    let FleetEvent { severity, suppressed, incident, .. } = event;
+    if !severity.is_empty() {
+        return if *incident > 0 {
+            format!("{severity} incident {incident}")
+        } else {
+            severity.clone()
+        };
+    }
+    match suppressed.as_str() {
+        "" => String::new(),
+        "muted" | "maintenance" => "not notified: silenced".to_owned(),
+        reason => format!("not notified: {reason}"),
+    }
+}
+
 pub const EVENT_CSV_COLUMNS: [&str; 14] = [
     "id",
     "time",

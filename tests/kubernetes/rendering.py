@@ -37,6 +37,13 @@ def guide_values(heading, page=GUIDE):
     return load(re.search(r"```yaml\n(.*?)```", page.read_text().split(f"\n{heading}\n")[1], re.DOTALL)[1])
 
 
+def merged(base, further):
+    """As Helm merges two files, and as the guides tell their readers to."""
+    if not (isinstance(base, dict) and isinstance(further, dict)):
+        return further
+    return base | {key: merged(base.get(key), value) for key, value in further.items()}
+
+
 def render(values, helm="helm", version="1.34", chart=CHART, flags=CRD_APIS):
     """The objects for these values, by `Kind/name`."""
     command = [helm, "template", "test", chart, "--namespace", "enterprise", "--kube-version", f"{version}.0", *flags]

@@ -42,6 +42,7 @@ NEED_A_CLUSTER = [
     ("credentials", "rootToken"),
     ("server", "caCert"),
     ("pachd", "tlsSecret"),
+    ("pachd", "hasDexDatabase"),
 ]
 REQUIRED_FOR_ENROLLMENT = [("enrollment", "id"), ("enrollment", "url"), ("server", "address")]
 

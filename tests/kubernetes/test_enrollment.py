@@ -75,6 +75,19 @@ def stored(release, key):
     return base64.b64decode(release.field("secret/muster-agent-enrollment", f".data.{key}")).decode()
 
 
+def test_the_chart_stops_for_the_database_dex_and_the_patch_adds_the_ca(installation, release):
+    install = write_files(installation, release)
+    create_pachd_deployment(release)
+    release.kubectl("set", "env", "deployment/pachd", "ENTERPRISE_MEMBER=true")
+    assert "CREATE DATABASE dex" in release.attempt("bash", "-c", install).stderr
+    guide.run(release, f"{install} --set pachd.hasDexDatabase=true")
+
+    release.kubectl("patch", "deployment/pachd", f"--patch-file={release.folder}/files/pachd-ca.yaml")
+    volumes = release.field("deployment/pachd", ".spec.template.spec.volumes[*].name")
+    assert sorted(volumes.split()) == ["muster-ca", "pachd-tls-cert"]
+    assert release.field("secret/muster-agent-ca", r".data.ca\.crt")
+
+
 def test_the_chart_keeps_the_root_token_and_pachds_certificate(installation, release):
     def refusal(command):
         return release.attempt("bash", "-c", command).stderr

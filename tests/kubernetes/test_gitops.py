@@ -1,20 +1,24 @@
 """The chart in a Git repository, in a parent chart and under the policies of a company."""
 
 import json
+import os
 import re
 import shutil
+import subprocess
 
 import pytest
 from rendering import (
     CHART,
     GUIDE,
     HELM_3,
+    PACHYDERM_VALUES,
     ROOT,
     VALUES,
     RenderError,
     content,
     guide_values,
     load,
+    merged,
     notes,
     render,
     rendered,
@@ -24,6 +28,7 @@ from rendering import (
 
 GATEWAY = "gateway.networking.k8s.io"
 HELMS = [HELM_3, "helm"]
+INSTALLATION = guide_values("## The installation directory")
 
 
 def pods(objects):
@@ -205,24 +210,57 @@ def test_gateway():
 
 
 def test_shared_port():
-    values = guide_values("## One port")
+    values = merged(INSTALLATION, guide_values("## One port"))
     objects = render(values)
     service = objects["Service/pachyderm-proxy"]["spec"]
     assert (service["externalTrafficPolicy"], [it["port"] for it in service["ports"]]) == ("Local", [80, 443])
     assert "MUSTER_SHARED_TLS_CERT" in variables(objects) and "MUSTER_INSECURE" not in variables(objects)
-    assert "https://enterprise.example/dex" in content(objects["Secret/pachyderm-auth"])["auth-config"]
+    assert "https://muster.example/dex" in content(objects["Secret/pachyderm-auth"])["auth-config"]
     assert {"port": 31660} in objects["NetworkPolicy/muster"]["spec"]["ingress"][1]["ports"]
-    assert re.findall("WARNING: (.{9})", notes(values)) == ["the image"]
+    assert re.findall("WARNING: (.{9})", notes(values)) == []
 
     values = {"sharedPort": {"enabled": True, "tls": {"enabled": False}, "service": {"type": "NodePort"}}}
     assert variables(render(values))["MUSTER_INSECURE"] == "true"
     assert re.findall("WARNING: (.{9})", notes(values)) == ["all clien", "clients o", "the share", "the image"]
 
 
-def test_all_values_of_the_guide_render():
+def needed_secrets(objects):
+    """The Secrets without which the pods do not start, and which the chart does not create."""
+    volumes = [it["secret"] for it in server_pod(objects)["spec"]["volumes"] if "secret" in it]
+    issued = {it["spec"]["secretName"] for it in objects.values() if it["kind"] == "Certificate"}
+    names = {it["secretName"] for it in volumes if not it.get("optional")}
+    return {name for name in names - issued if f"Secret/{name}" not in objects}
+
+
+def test_each_block_of_the_guide_can_be_merged_into_the_installation():
     blocks = [load(it) for it in re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)]
-    values = [it for it in blocks if isinstance(it, dict) and "kind" not in it]
-    assert all("StatefulSet" in str(render(it).keys()) for it in values)
+    for block in [it for it in blocks if isinstance(it, dict) and "kind" not in it]:
+        values = merged(INSTALLATION, block)
+        if "auth" in block:
+            del values["setup"]
+        objects = render(values)
+        assert values["license"] == INSTALLATION["license"], block
+        assert "https://muster.example/dex" in content(objects["Secret/pachyderm-auth"])["auth-config"], block
+        further = needed_secrets(objects) - needed_secrets(render(INSTALLATION)) - {"muster-backup"}
+        assert all(name in str(block) for name in further), block
+
+
+def test_a_drill_needs_only_the_secrets_of_the_installation():
+    drill = guide_values("### Practice a restore", ROOT / "docs/guides/backups.md")
+    production = merged(INSTALLATION, guide_values("## Backups"))
+    assert needed_secrets(render(drill)) <= needed_secrets(render(production))
+
+
+@pytest.mark.parametrize("name", PACHYDERM_VALUES)
+def test_a_migration_keeps_its_address_in_the_values_of_the_installation(name, tmp_path):
+    (tmp_path / "old.yaml").write_text(json.dumps(VALUES[name]))
+    converted = load(subprocess.check_output([os.environ["MUSTER"], "migrate", "values", tmp_path / "old.yaml"]))
+    kept = {key: INSTALLATION[key] for key in ["image", "upgrade"]} | guide_values("## Backups")
+    old, new = rendered(name), render(merged(converted, kept))
+    for key, service in old.items():
+        if service["kind"] == "Service":
+            assert new[key]["spec"] == service["spec"]
+    assert variables(new).get("MUSTER_INSECURE") == variables(old).get("MUSTER_INSECURE")
 
 
 def test_the_installation_of_the_guide_follows_its_secrets_and_names_the_console():

@@ -55,6 +55,8 @@ pachd:
   caCertKey: ""
   # With server.caCert: the Secret of pachd's own certificate, to which you add that CA.
   tlsSecret: ""
+  # For a member of another enterprise server, with an external Postgres: true once you have created the database dex.
+  hasDexDatabase: false
 
 # Where users reach a cluster that you have enrolled by hand, for the probe `url`. Default: enrollment.url.
 url: ""

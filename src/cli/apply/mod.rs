@@ -2,6 +2,7 @@
 //! files and their secrets into a document, and prints the plan that the server makes of it.
 
 mod csv;
+pub(crate) mod declared;
 mod document;
 mod export;
 mod files;
@@ -153,7 +154,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
 
     if !command.yes
         && command.plan.is_none()
-        && let Some(question) = question(&document, &plan)
+        && let Some(question) = question(&document, &plan, configuration.force)
     {
         confirm::repeat_if_redirected(&report::text(&plan));
         confirm::require_yes(question, "--yes")?;
@@ -191,12 +192,19 @@ fn require_full_effect(plan: &ConfigurationPlan) -> Result<(), Failure> {
     Err(failure.hint("correct the files, or enroll a missing cluster, and repeat the command"))
 }
 
-fn question(document: &Document, plan: &ConfigurationPlan) -> Option<&'static str> {
+fn question(
+    document: &Document,
+    plan: &ConfigurationPlan,
+    is_forced: bool,
+) -> Option<&'static str> {
     if plan.changes.iter().any(|change| change.action() == ChangeAction::Delete || change.prunes) {
         return Some("--prune deletes what the files do not list, as shown");
     }
 
     let effects = plan.effects.as_ref()?;
+    if !is_forced && effects.effects.iter().any(|effect| effect.needs_consent) {
+        return Some("This locks people out, as shown");
+    }
     let mut fields = plan.changes.iter().flat_map(|change| &change.fields);
     let mutes =
         fields.any(|it| ["muted", "mute_reason"].contains(&it.field.as_str()) && it.to != "null");

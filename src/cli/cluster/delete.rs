@@ -95,6 +95,12 @@ impl Delete {
             ),
             "if it still gets its license from Muster, it loses it at its next heartbeat (up to Pachyderm 2.11)".to_owned(),
         ];
+        changes.extend(
+            described
+                .enrollment_tokens
+                .iter()
+                .map(|id| format!("revoke the enrollment token {id}")),
+        );
         let mut deleted_clients = Vec::new();
         if let Some(management) = cluster.management {
             changes.push("changes of policies and locks no longer reach it".to_owned());

@@ -7,6 +7,7 @@ use muster_proto::v1::{
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::cluster_csv;
 use muster_views::condition::notification_text;
+use muster_views::configuration::in_files_text;
 use muster_views::fleet::{NO_PROBES, probe_outcome_name};
 use muster_views::label::marked_labels;
 use prost_types::Timestamp;
@@ -157,6 +158,7 @@ fn property_lines(cluster: &Cluster, now: Option<&Timestamp>) -> Vec<(&'static s
         ("region", or_dash(&cluster.marked_region())),
         ("tier", or_dash(&cluster.tier)),
         ("labels", or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels))),
+        ("in files", in_files_text(cluster.declared).to_owned()),
         ("address", cluster.address.clone()),
         ("user address", or_dash(&cluster.user_address)),
         ("deployment id", or_dash(&cluster.cluster_deployment_id)),
@@ -261,6 +263,7 @@ mod tests {
             region:            eu
             tier:              production
             labels:            env=prod,team=data
+            in files:          no
             address:           grpc://payroll:30650
             user address:      -
             deployment id:     -
@@ -277,8 +280,8 @@ mod tests {
             2021-05-21T19:19:00Z  21m ago    missed
             2021-05-21T18:19:00Z  1h21m ago  received
 
-            TIME                  TYPE            NOTIFICATION  EVENT
-            2021-05-21T19:34:00Z  ClusterUnknown  -             cluster payroll is unknown: one heartbeat is missing
+            TIME                  TYPE            OUTCOME  EVENT
+            2021-05-21T19:34:00Z  ClusterUnknown  -        cluster payroll is unknown: one heartbeat is missing
         "#]].assert_eq(&format_description(&late("payroll").into(), &response));
         let value = output::to_json(description_json(&late("payroll").into(), &response));
         assert_eq!(value["id"], "payroll");

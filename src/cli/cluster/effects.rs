@@ -35,8 +35,11 @@ impl Consent {
         Consent { flag: "--force", is_given }
     }
 
-    /// Asks a person at a terminal, unless the flag is given.
+    /// Prints the warnings. About a danger, it asks a person at a terminal, unless the flag is given.
     pub(crate) fn require_for(self, effects: &Effects) -> Result<(), Failure> {
+        for warning in &effects.warnings {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
         let dangers = muster_views::effects::danger_lines(effects).join(". ");
         if dangers.is_empty() {
             return Ok(());
@@ -55,17 +58,13 @@ pub(crate) async fn require_consent(
     step: Step,
     consent: Consent,
 ) -> Result<(), Failure> {
-    let effects = match plan(server, step).await {
-        Ok(plan) => plan.effects.unwrap_or_default(),
+    match plan(server, step).await {
+        Ok(plan) => consent.require_for(&plan.effects.unwrap_or_default()),
         Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
-            return Err(failure_without_code(&status));
+            Err(failure_without_code(&status))
         }
-        Err(_) => return Ok(()),
-    };
-    for warning in &effects.warnings {
-        output::write_stderr_line(&format!("warning: {warning}"));
+        Err(_) => Ok(()),
     }
-    consent.require_for(&effects)
 }
 
 pub(crate) fn text(effects: &Effects) -> String {

@@ -1,6 +1,7 @@
 //! Texts and JSON about one event.
 
 use muster_proto::v1::FleetEvent;
+use muster_views::fleet::event_outcome;
 pub(super) use muster_views::fleet::{
     EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
 };
@@ -16,7 +17,7 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
     let mut table = Table::of(events)
         .column("TIME", |it| whole_seconds(it.time.as_ref()))
         .column("TYPE", |it| &it.r#type)
-        .column("NOTIFICATION", notification);
+        .column("OUTCOME", event_outcome);
     if format == FleetFormat::Wide {
         table = table
             .column("ID", |it| &it.id)
@@ -25,17 +26,6 @@ pub(super) fn table(events: &[FleetEvent], format: FleetFormat) -> Table<&FleetE
             .column("PRINCIPAL", |it| &it.principal);
     }
     table.column("EVENT", |it| &it.message)
-}
-
-fn notification(event: &FleetEvent) -> String {
-    match event.suppressed.as_str() {
-        _ if !event.severity.is_empty() && event.incident > 0 => {
-            format!("{}, incident {}", event.severity, event.incident)
-        }
-        reason if reason.is_empty() || !event.severity.is_empty() => event.severity.clone(),
-        "muted" | "maintenance" => "no: silenced".to_owned(),
-        reason => format!("no: {reason}"),
-    }
 }
 
 #[derive(Serialize)]
@@ -98,7 +88,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn events_state_whether_they_are_notified() {
+    fn events_state_their_outcome() {
         let late = event("ClusterUnknown", "cluster payroll is unknown: one heartbeat is missing");
         let warning = FleetEvent {
             severity: "warning".to_owned(),
@@ -110,10 +100,10 @@ pub(super) mod tests {
             ..warning.clone()
         };
         expect![[r#"
-            TIME                  TYPE            NOTIFICATION  EVENT
-            2021-05-21T19:34:00Z  ClusterUnknown  -             cluster payroll is unknown: one heartbeat is missing
-            2021-05-21T19:34:00Z  ClusterUnknown  warning       cluster payroll is unknown: two heartbeats are missing
-            2021-05-21T19:34:00Z  ClusterUnknown  no: silenced  cluster payroll is unknown: two heartbeats are missing
+            TIME                  TYPE            OUTCOME                 EVENT
+            2021-05-21T19:34:00Z  ClusterUnknown  -                       cluster payroll is unknown: one heartbeat is missing
+            2021-05-21T19:34:00Z  ClusterUnknown  warning                 cluster payroll is unknown: two heartbeats are missing
+            2021-05-21T19:34:00Z  ClusterUnknown  not notified: silenced  cluster payroll is unknown: two heartbeats are missing
         "#]].assert_eq(&table(&[late.clone(), warning, suppressed], FleetFormat::Table).text());
         expect![[r#"
             {

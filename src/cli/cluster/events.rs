@@ -270,9 +270,9 @@ mod tests {
             id,time,type,subject,region,tier,previous,current,principal,severity,suppressed,count,message,incident
             01F66XKZ000000000000000007,2021-05-21T19:34:00Z,ClusterUnknown,payroll,,,,,,,,0,'=1+1,
             01F66XKZ000000000000000007,2021-05-21T19:34:00Z,ClusterUnknown,payroll,,,,,,,,0,'=1+1,
-            TIME                  TYPE            NOTIFICATION  ID                          SUBJECT  REGION  PRINCIPAL  EVENT
-            2021-05-21T19:34:00Z  ClusterUnknown  -             01F66XKZ000000000000000007  payroll  -       -          =1+1
-            2021-05-21T19:34:00Z  ClusterUnknown  -             01F66XKZ000000000000000007  payroll  -       -          =1+1
+            TIME                  TYPE            OUTCOME  ID                          SUBJECT  REGION  PRINCIPAL  EVENT
+            2021-05-21T19:34:00Z  ClusterUnknown  -        01F66XKZ000000000000000007  payroll  -       -          =1+1
+            2021-05-21T19:34:00Z  ClusterUnknown  -        01F66XKZ000000000000000007  payroll  -       -          =1+1
             01F66XKZ000000000000000007
             01F66XKZ000000000000000007
         "#]].assert_eq(

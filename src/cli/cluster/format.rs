@@ -1,5 +1,6 @@
 //! The output formats of `muster fleet`, and clusters in each of them.
 
+use crate::format::table::yes_or_no;
 use clap::ValueEnum;
 use muster_proto::v1::ListResponse;
 use muster_views::cluster::{Cluster, Flag, SilenceEnd};
@@ -166,8 +167,9 @@ pub(super) fn table<'a>(
                 SilenceEnd::Never => Some("has no end".to_owned()),
             })
             .column("AUTH", |it| if it.auth_enabled { "on" } else { "off" })
-            .column("MANAGED", |it| if it.managed { "yes" } else { "no" })
-            .column("ADDRESS", |it| &it.address);
+            .column("MANAGED", |it| yes_or_no(it.managed))
+            .column("ADDRESS", |it| &it.address)
+            .column("IN FILES", |it| yes_or_no(it.declared));
     }
     table.column("REASON", |it| reason(it, now))
 }
@@ -253,11 +255,11 @@ mod tests {
         check(
             FleetFormat::Wide,
             expect![[r#"
-                ID       STATE    LAST BEAT  REGION  VERSION  TIER        LABELS              INTERVAL      SILENCE     AUTH  MANAGED  ADDRESS               REASON
-                lab      unknown  6h04m ago  -       2.11.6   -           -                   1h (default)  -           off   no       grpc://lab:30650      unknown: no heartbeat
-                payroll  unknown  1h21m ago  eu      2.11.6   production  env=prod,team=data  1h (learned)  ends in 2h  off   no       grpc://payroll:30650  unknown: no heartbeat, silenced for another 2h
-                web      up       10m ago    -       2.11.6   -           -                   1h (default)  -           off   no       grpc://web:30650      -
-                =new     unknown  -          -       -        -           -                   -             -           off   no       -                     unknown: no heartbeat since the registration
+                ID       STATE    LAST BEAT  REGION  VERSION  TIER        LABELS              INTERVAL      SILENCE     AUTH  MANAGED  ADDRESS               IN FILES  REASON
+                lab      unknown  6h04m ago  -       2.11.6   -           -                   1h (default)  -           off   no       grpc://lab:30650      no        unknown: no heartbeat
+                payroll  unknown  1h21m ago  eu      2.11.6   production  env=prod,team=data  1h (learned)  ends in 2h  off   no       grpc://payroll:30650  no        unknown: no heartbeat, silenced for another 2h
+                web      up       10m ago    -       2.11.6   -           -                   1h (default)  -           off   no       grpc://web:30650      no        -
+                =new     unknown  -          -       -        -           -                   -             -           off   no       -                     no        unknown: no heartbeat since the registration
                 4 of 7 clusters
             "#]],
         );
@@ -296,6 +298,7 @@ mod tests {
                       "cluster_deployment_id": "",
                       "component": "",
                       "created_at": "2021-05-20T18:40:00Z",
+                      "declared": false,
                       "enterprise_server": false,
                       "flapping": false,
                       "id": "payroll",
@@ -356,6 +359,7 @@ mod tests {
                   cluster_deployment_id: ""
                   component: ""
                   created_at: "2021-05-20T18:40:00Z"
+                  declared: false
                   enterprise_server: false
                   flapping: false
                   id: payroll

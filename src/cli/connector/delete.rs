@@ -3,9 +3,11 @@
 use clap::Args;
 use muster_pachyderm::identity_v2::DeleteIdpConnectorRequest;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{CountConnectorUsersRequest, CountConnectorUsersResponse};
+use muster_proto::v1::{CountConnectorUsersResponse, Effects};
 use muster_text::escape::escape_line;
+use muster_views::effects::first_failure;
 use serde::Serialize;
+use tonic::Status;
 
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
@@ -33,19 +35,15 @@ impl Deletion {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let options = &self.options;
         let server = options.remote.connect_for_plan(invocation).await?;
-        let users = count_users(&server, &self.id).await?;
-        let planned = effects::plan(&server, Step::DeleteConnector(self.id.clone())).await;
-        let planned = planned
-            .map_err(|it| request_failure(&server, "cannot delete the connector at", &it))?;
-        let planned = planned.effects.unwrap_or_default();
+        let (users, planned) = plan(&server, &self.id).await?;
         let shown = plan_text(&self.id, users) + &effects::text(&planned);
         options.show_plan(&shown)?;
 
         if !options.dry_run {
-            if users.remaining > 0 || planned.effects.iter().any(|effect| effect.needs_consent) {
-                let current = Box::pin(count_users(&server, &self.id));
+            if planned.effects.iter().any(|effect| effect.needs_consent) {
+                let current = Box::pin(plan(&server, &self.id));
                 options
-                    .confirm("This will delete the connector", &shown, current, |it| *it == users)
+                    .confirm("This will delete the connector", &shown, current, |it| it.0 == users)
                     .await?;
             }
             let request = DeleteIdpConnectorRequest { id: self.id.clone() };
@@ -68,13 +66,17 @@ impl Deletion {
     }
 }
 
-async fn count_users(server: &Server, id: &str) -> Result<CountConnectorUsersResponse, Failure> {
-    let request = CountConnectorUsersRequest { id: id.to_owned() };
-    let response = server.call(server.provider().count_connector_users(request)).await;
-    response.map_err(|status| {
+async fn plan(
+    server: &Server,
+    id: &str,
+) -> Result<(CountConnectorUsersResponse, Effects), Failure> {
+    let failure = |status: Status| {
         request_failure(server, "cannot delete the connector at", &status)
             .next_step("muster connector list")
-    })
+    };
+    let planned = effects::plan(server, Step::DeleteConnector(id.to_owned())).await;
+    let mut planned = planned.and_then(first_failure).map_err(failure)?;
+    Ok((planned.connector_users.pop().unwrap_or_default(), planned.effects.unwrap_or_default()))
 }
 
 fn plan_text(id: &str, users: CountConnectorUsersResponse) -> String {

@@ -1,5 +1,6 @@
 //! Connectors to upstream identity providers.
 
+use crate::apply::declared;
 use clap::Args;
 use muster_identity::protobuf_struct;
 use muster_pachyderm::identity_v2::{
@@ -10,6 +11,7 @@ use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ConnectorState, ConnectorUpdate, ListConnectorStatesRequest};
 use muster_text::escape::escape_line;
 use muster_text::parse_error;
+use muster_views::configuration::Connector;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -38,6 +40,8 @@ struct PrintedConnector {
 pub(crate) async fn create(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
     let connector = read(document.read()?).map_err(parse_failure)?;
     let id = connector.id.clone();
+    let step = Step::CreateConnector(planned(&connector));
+    effects::require_consent(server, step, Consent::yes(false)).await?;
     let request = CreateIdpConnectorRequest { connector: Some(connector) };
     let response = server.call(server.identity().create_idp_connector(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
@@ -68,20 +72,23 @@ impl Update {
             connector.config_version = next_version(server, &id).await.unwrap_or_default();
         }
 
-        let config = connector.config.as_ref().filter(|config| !config.fields.is_empty());
-        let update = ConnectorUpdate {
-            id: id.clone(),
-            r#type: connector.r#type.clone(),
-            config: config.map_or_default(|config| protobuf_struct::to_json(config).to_string()),
-        };
-        effects::require_consent(server, Step::UpdateConnector(update), Consent::force(self.force))
-            .await?;
+        let step = Step::UpdateConnector(planned(&connector));
+        effects::require_consent(server, step, Consent::force(self.force)).await?;
 
         let request = UpdateIdpConnectorRequest { connector: Some(connector) };
         let response = server.call(server.identity().update_idp_connector(request)).await;
         response.map_err(|status| failure_without_code(&status))?;
         server.confirm(&format!("Updated the connector {id}"));
         Ok(())
+    }
+}
+
+fn planned(connector: &IdpConnector) -> ConnectorUpdate {
+    let config = connector.config.as_ref().filter(|config| !config.fields.is_empty());
+    ConnectorUpdate {
+        id: connector.id.clone(),
+        r#type: connector.r#type.clone(),
+        config: config.map_or_default(|config| protobuf_struct::to_json(config).to_string()),
     }
 }
 
@@ -164,6 +171,7 @@ pub(crate) async fn list(server: &Server, style: ListStyle) -> Result<(), Failur
     {
         output::write_stderr_line(&format!("{}{}", state.id, state_text(state)));
     }
+    declared::print_note::<Connector>(server).await;
     Ok(())
 }
 

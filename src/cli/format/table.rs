@@ -111,6 +111,10 @@ pub fn properties(lines: &[(&str, String)]) -> String {
     text
 }
 
+pub(crate) fn yes_or_no(is_true: bool) -> &'static str {
+    if is_true { "yes" } else { "no" }
+}
+
 /// The text, or `-` if it is empty.
 pub fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }

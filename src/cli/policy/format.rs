@@ -1,6 +1,8 @@
 //! Texts and JSON about access policies.
 
+use crate::format::table::yes_or_no;
 use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use muster_views::configuration::in_files_text;
 use muster_views::effects::clusters_text;
 use muster_views::management::{end_text, policy_fields, resource_text, selector_text};
 use muster_views::urgency;
@@ -106,7 +108,7 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
         .column("PENDING", |(_, status)| sample::total(status.pending.as_ref()))
         .column("DRIFT", |(_, status)| sample::total(status.drifted.as_ref()))
         .column("ENDS", |(policy, _)| end_text(policy))
-        .column("IN FILES", |(policy, _)| if policy.declared { "yes" } else { "no" })
+        .column("IN FILES", |(policy, _)| yes_or_no(policy.declared))
         .text_or("no policies")
 }
 
@@ -144,11 +146,7 @@ pub(crate) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String
     let mut lines = vec![("name", policy.name.clone())];
     lines.extend(fields(&policy));
     lines.extend([
-        (
-            "in files",
-            if policy.declared { "yes, so muster apply undoes other changes" } else { "no" }
-                .to_owned(),
-        ),
+        ("in files", in_files_text(policy.declared).to_owned()),
         ("changed", ago(status.updated_at.as_ref(), now)),
         ("changed by", or_dash(&status.updated_by)),
         ("selects", sample::text(status.clusters.as_ref())),

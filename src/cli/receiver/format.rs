@@ -14,8 +14,7 @@ use serde::Serialize;
 use crate::format::changes::Settings;
 use crate::format::go_format;
 use crate::format::relative_time::{ago, in_future};
-use crate::format::table::BLANK;
-use crate::format::table::Table;
+use crate::format::table::{BLANK, Table, yes_or_no};
 
 /// One row for each receiver, with its first URL.
 pub(super) fn receiver_rows(response: &ListReceiversResponse) -> String {
@@ -112,6 +111,7 @@ fn url_table(response: &ListReceiversResponse, urls_max: usize) -> Table<UrlRow<
         .column("LAST RESULT", |it| last_result(it.status, it.url, response.time.as_ref()))
         .column("URL", |it| it.url)
         .column("CLUSTERS", |it| once(it, &it.status.clusters.map_or_default(|it| it.to_string())))
+        .column("IN FILES", |it| once(it, yes_or_no(it.status.declared)))
 }
 
 /// The time between two reminders or signs of life, if there are any.
@@ -177,6 +177,7 @@ struct ReceiverJson<'a> {
     email_from: String,
     email_to: Vec<String>,
     paused: bool,
+    declared: bool,
 }
 
 pub(super) fn receivers_json(response: &ListReceiversResponse) -> ReceiversJson<'_> {
@@ -201,6 +202,7 @@ pub(super) fn receivers_json(response: &ListReceiversResponse) -> ReceiversJson<
             email_from: receiver.email_from,
             email_to: receiver.email_to,
             paused: receiver.paused,
+            declared: status.declared,
         }
     });
     ReceiversJson { receivers: receivers.collect() }
@@ -319,10 +321,10 @@ mod tests {
             time: time(100),
         };
         expect![[r#"
-            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT        URL            CLUSTERS
-            alerts  alertmanager  info      -        0      0       -                  http://a:9093  -
+            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT        URL            CLUSTERS  IN FILES
+            alerts  alertmanager  info      -        0      0       -                  http://a:9093  -         no
                                                                     timed out, 1m ago  http://b:9093
-            ops     webhook       info      -        2      1       ok, 5s ago         https://c/d    -
+            ops     webhook       info      -        2      1       ok, 5s ago         https://c/d    -         no
 
             Failed deliveries:
             NAME  EVENT                       ATTEMPTS  NEXT    ERROR            MESSAGE

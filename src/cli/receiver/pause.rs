@@ -1,14 +1,14 @@
 //! `muster receiver pause` and `muster receiver resume`.
 
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{NotificationReceiver, SetReceiverRequest, WarningKind};
+use muster_proto::v1::{NotificationReceiver, SetReceiverRequest};
 use serde::Serialize;
 
 use super::{Named, fetch, unknown};
 use crate::client::connect::Invocation;
 use crate::client::remote::request_failure;
-use crate::cluster::effects;
-use crate::output::{self, Failure};
+use crate::cluster::effects::{self, Consent};
+use crate::output::Failure;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Switch {
@@ -40,13 +40,8 @@ impl Switch {
                 if_version: version.clone(),
                 ..SetReceiverRequest::default()
             };
-            // The change itself reports a missing permission.
-            let plan = effects::plan(&server, Step::SetReceiver(request.clone())).await;
-            for warning in plan.unwrap_or_default().effects.unwrap_or_default().warning_details {
-                if warning.kind() == WarningKind::DeclaredInFile {
-                    output::write_stderr_line(&format!("warning: {}", warning.text));
-                }
-            }
+            let step = Step::SetReceiver(request.clone());
+            effects::require_consent(&server, step, Consent::yes(false)).await?;
             let response = server.call(server.notification().set(request)).await;
             response.map_err(|status| {
                 request_failure(&server, "cannot change the receiver at", &status)

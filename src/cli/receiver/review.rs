@@ -2,8 +2,9 @@
 //! the arguments name the receiver and its clusters.
 
 use muster_proto::v1::plan_step::Request as Step;
+use muster_views::effects::first_failure;
 use serde::Serialize;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::arguments::confirm::{ConfirmOptions, is_interactive};
 use crate::client::connect::Server;
@@ -36,7 +37,7 @@ impl Review<'_> {
     ) -> Result<bool, Failure> {
         let action = format!("{} the receiver {}", self.verb, self.name);
         let failure = |status| request_failure(server, &format!("cannot {action} at"), &status);
-        let mut plan = match effects::plan(server, self.step).await {
+        let plan = match effects::plan(server, self.step).await {
             // The audit log must show which change was denied.
             Err(status) if status.code() == Code::PermissionDenied && !options.dry_run => {
                 return Ok(true);
@@ -44,7 +45,7 @@ impl Review<'_> {
             result => result.map_err(failure)?,
         };
 
-        let effects = plan.effects.unwrap_or_default();
+        let effects = plan.effects.clone().unwrap_or_default();
         let has_reader = options.dry_run || is_interactive();
         let note = match self.note {
             Some(note) if has_reader && plan.failures.is_empty() => format!("note: {note}\n"),
@@ -56,9 +57,7 @@ impl Review<'_> {
             return Ok(true);
         }
 
-        if let Some(refused) = plan.failures.pop() {
-            return Err(failure(Status::new(refused.code.into(), refused.message)));
-        }
+        first_failure(plan).map_err(failure)?;
         let value = ReviewJson { name: self.name, dry_run: true, effects: effects::json(&effects) };
         options.remote.output.print(|| format!("would {action}\n{lines}"), || value)?;
         Ok(false)

@@ -2,7 +2,9 @@
 
 use clap::Args;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{NotificationReceiver, SetReceiverRequest, SetReceiverResponse};
+use muster_proto::v1::{
+    NotificationReceiver, ReceiverCredentials, SetReceiverRequest, SetReceiverResponse,
+};
 use muster_state::selector::REGION;
 use muster_state::selector::named_clusters::ClusterChoice;
 use serde::Serialize;
@@ -14,7 +16,7 @@ use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::list_edit::{CLUSTERS, ClusterEdit, RECIPIENTS};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, request_failure};
-use crate::cluster::no_match;
+use crate::cluster::{effects, no_match};
 use crate::format::changes::{changes, dropped};
 use crate::output::{self, Exit, Failure};
 
@@ -108,7 +110,7 @@ impl Update {
         };
         let request = self.settings.for_update().request(edited.clone())?;
         let request = SetReceiverRequest { replace: true, if_version: version.clone(), ..request };
-        output::write_stderr(&Comparison::with(stored, &server, &request).await?.text);
+        output::write_stderr(&Comparison::with(stored, &server, &request).await.text);
         for warning in request.receiver.iter().flat_map(|new| replaced_lists(&edited, new)) {
             self.options.require_consent(&warning)?;
         }
@@ -164,7 +166,7 @@ async fn replace(
         all.receivers.iter().filter_map(|it| it.receiver.as_ref()).find(|it| it.name == name);
 
     if let Some(stored) = stored {
-        let comparison = Comparison::with(stored, server, &request).await.unwrap_or_default();
+        let comparison = Comparison::with(stored, server, &request).await;
         output::write_stderr(&comparison.text);
         if !comparison.dropped.is_empty() {
             options.require_consent(&format!(
@@ -193,27 +195,44 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// The server fills in the defaults, and masks the URLs.
+    /// The plan fills in the defaults, and masks the URLs. The change itself reports any error.
     async fn with(
         stored: &NotificationReceiver,
         server: &Server,
         request: &SetReceiverRequest,
-    ) -> Result<Comparison, Failure> {
-        let checked = server.call(server.notification().check(request.clone())).await;
-        let checked = checked
-            .map_err(|status| request_failure(server, "cannot change the receiver at", &status))?;
-
+    ) -> Comparison {
+        let plan = effects::plan(server, Step::SetReceiver(request.clone())).await;
+        let Some(planned) = plan.unwrap_or_default().receivers.pop() else {
+            return Comparison::default();
+        };
         let old = format::settings(stored);
-        let new = format::settings(&checked.receiver.unwrap_or_default());
+        let new = format::settings(&planned);
         let mut text = changes(&old, &new);
-        if !checked.changed_secrets.is_empty() {
-            text.extend(["changed, but not shown: ", &checked.changed_secrets.join(", "), "\n"]);
+        let secrets = given_secrets(stored, request);
+        if !secrets.is_empty() {
+            text.extend(["replaced, but not shown: ", &secrets.join(", "), "\n"]);
         }
         if text.is_empty() {
             text.push_str("no setting changes\n");
         }
-        Ok(Comparison { text, dropped: dropped(&old, &new) })
+        Comparison { text, dropped: dropped(&old, &new) }
     }
+}
+
+/// A plan does not say whether they differ from the stored ones, because that would confirm a guess.
+fn given_secrets(stored: &NotificationReceiver, request: &SetReceiverRequest) -> Vec<&'static str> {
+    let mut secrets = Vec::new();
+    if request.receiver.as_ref().is_some_and(|new| new.urls != stored.urls) {
+        secrets.push("urls");
+    }
+    let credentials = request.credentials.clone().unwrap_or_default();
+    if request.reset_credentials || credentials != ReceiverCredentials::default() {
+        secrets.push("credentials");
+    }
+    if request.new_secret || !request.secret.is_empty() {
+        secrets.push("secret");
+    }
+    secrets
 }
 
 async fn send(

@@ -1,5 +1,7 @@
 //! The output of `muster silence list` and `describe`.
 
+use crate::format::table::yes_or_no;
+use muster_views::configuration::in_files_text;
 use std::time::Duration;
 
 use muster_base::calendar::Zone;
@@ -64,6 +66,7 @@ impl Silences {
             lines.extend(settings(silence, zone));
             let now = log_time(self.summary.time.unwrap_or_default());
             lines.push(("next starts", next_starts_text(silence, now)));
+            lines.push(("in files", in_files_text(silence.declared).to_owned()));
             lines.retain(|(_, value)| !value.is_empty());
             properties(&lines)
         };
@@ -101,7 +104,8 @@ fn tables(entries: &[MaintenanceWindow], summary: &SummaryResponse) -> String {
         .column("TIME ZONE", time_zone)
         .column("REASON", |it| &it.reason)
         .column("AUTHOR", |it| &it.author)
-        .column("MAINTENANCE", maintenance_flag);
+        .column("MAINTENANCE", maintenance_flag)
+        .column("IN FILES", |it| yes_or_no(it.declared));
     format!("{}{}\n{}", running.text(), silenced_text(summary), planned.section("\nPlanned:"))
 }
 
@@ -117,6 +121,7 @@ fn running_table<'a>(
         .column("REASON", |it| &it.reason)
         .column("AUTHOR", |it| &it.author)
         .column("MAINTENANCE", maintenance_flag)
+        .column("IN FILES", |it| yes_or_no(it.declared))
 }
 
 fn future_text(time: &Timestamp, now: Option<&Timestamp>) -> String {
@@ -124,7 +129,7 @@ fn future_text(time: &Timestamp, now: Option<&Timestamp>) -> String {
 }
 
 fn maintenance_flag(silence: &MaintenanceWindow) -> String {
-    if is_maintenance(silence) { "yes" } else { "no" }.to_owned()
+    yes_or_no(is_maintenance(silence)).to_owned()
 }
 
 fn clusters_text(silence: &MaintenanceWindow) -> String {
@@ -165,6 +170,7 @@ struct SilenceJson {
     time_zone: String,
     duration_ms: Option<u64>,
     next_start: Option<String>,
+    declared: bool,
 }
 
 fn silence_json(silence: &MaintenanceWindow) -> SilenceJson {
@@ -182,6 +188,7 @@ fn silence_json(silence: &MaintenanceWindow) -> SilenceJson {
         time_zone: time_zone(silence).to_owned(),
         duration_ms: silence.start.and(silence.end).map(|_| duration_ms(silence)),
         next_start: silence.next_start.map(|_| silence.next_start_local.clone()),
+        declared: silence.declared,
     }
 }
 
@@ -229,14 +236,14 @@ mod tests {
             ..SummaryResponse::default()
         };
         expect![[r#"
-            NAME  CLUSTERS  START                 END                              REASON  AUTHOR  MAINTENANCE
-            all   all       2021-05-21T19:39:00Z  2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
-            disk  lab       -                     2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
+            NAME  CLUSTERS  START                 END                              REASON  AUTHOR  MAINTENANCE  IN FILES
+            all   all       2021-05-21T19:39:00Z  2021-05-21T21:39:00Z (in 1h59m)  -       -       yes          no
+            disk  lab       -                     2021-05-21T21:39:00Z (in 1h59m)  -       -       yes          no
             7 of 7 clusters are silenced
 
             Planned:
-            NAME     CLUSTERS   NEXT START                       FOR  SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
-            nightly  region=eu  2021-05-22T00:00:00Z (in 4h20m)  30m  0 2 * * *  Europe/Berlin  new release  -       yes
+            NAME     CLUSTERS   NEXT START                       FOR  SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE  IN FILES
+            nightly  region=eu  2021-05-22T00:00:00Z (in 4h20m)  30m  0 2 * * *  Europe/Berlin  new release  -       yes          no
         "#]]
         .assert_eq(&tables(&entries, &summary));
         let json = output::to_json(Silences { entries, summary }.json());

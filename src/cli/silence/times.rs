@@ -182,6 +182,7 @@ impl Times {
             Some(start) if silence.waiting => {
                 format!("starts on {} and ", zone.describe(start.seconds))
             }
+            Some(_) if !silence.schedule.is_empty() => "applies at once, and ".to_owned(),
             Some(_) | None => String::new(),
         };
         output::write_stderr_line(&format!("{subject} {start}{}", end_text(end, self.until, zone)));

@@ -404,21 +404,17 @@ fn description(found: &DescribeLockResponse) -> String {
     let table = Table::of(&rows)
         .column("CLUSTER", |it| &it.id)
         .column("STATE", |it| state_name(it.state()))
-        .optional("CONFIRMED AT", |it| {
-            it.confirmed_at.as_ref().map(|time| whole_seconds(Some(time)))
-        })
         .column("REASON", |it| &it.reason);
     properties(&lines) + &table.section("")
 }
 
-/// The first clusters of each state, each group followed by the number of the omitted ones.
+/// The first clusters of each state that needs attention, each group followed by the number of the omitted ones.
 fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<ClusterLock> {
     let mut rows = Vec::new();
     for (state, total) in [
         (LockState::Pending, status.pending),
         (LockState::Unreachable, status.unreachable),
         (LockState::Unmanaged, status.unmanaged),
-        (LockState::Confirmed, status.confirmed),
     ] {
         let mut more = total;
         for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {

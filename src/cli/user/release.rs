@@ -1,6 +1,7 @@
 //! `muster user release`.
 
 use clap::Args;
+use muster_proto::v1::DescribeUserRequest;
 use muster_proto::v1::{
     ReleaseFromLockRequest, UserLock, WithdrawRolesRequest, WithdrawRolesResponse,
 };
@@ -93,6 +94,10 @@ impl Release {
     async fn keep_roles(&self, server: &Server) -> Result<(), Failure> {
         let released = self.account.as_ref().unwrap_or(&self.user);
         let account = self.account.clone().unwrap_or_default();
+        let request = DescribeUserRequest { user: self.user.clone() };
+        let described = server.call(server.management().describe_user(request)).await;
+        let accounts = described.unwrap_or_default().accounts;
+        let has_one_time_codes = accounts.iter().any(|it| it.totp_enrolled_at.is_some());
         let request =
             ReleaseFromLockRequest { user: self.user.clone(), account, force: self.force };
         let done = server.call(server.management().release_from_lock(request)).await;
@@ -110,7 +115,9 @@ impl Release {
         output::write_stderr_line(
             "the next owner of the address gets its roles: check them with muster access describe",
         );
-        self.mention_one_time_codes();
+        if has_one_time_codes {
+            self.mention_one_time_codes();
+        }
         let json = ReleasedJson { released, lock: lock_json(&lock), dry_run: false, clusters: &[] };
         self.remote.output.print(|| released_text(released, &lock.user), || json)
     }

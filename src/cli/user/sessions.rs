@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use muster_proto::v1::{
-    BrowserSession, DescribeLockRequest, ListSessionsRequest, RevokeSessionsRequest,
+    BrowserSession, DescribeLockRequest, ListSessionsRequest, Login, RevokeSessionsRequest,
 };
 use muster_state::auth::user_name::UserName;
 use prost_types::Timestamp;
@@ -15,7 +15,7 @@ use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::{ago, in_future, whole_seconds};
-use crate::format::table::Table;
+use crate::format::table::{Table, yes_or_no};
 use crate::output::{self, Exit, Failure};
 
 /// Clients that a row of the table names.
@@ -24,7 +24,7 @@ const CLIENTS_SHOWN: usize = 3;
 /// List and revoke single sign-on browser sessions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Session {
-    /// List the sessions, by user. Without the role `clusterAdmin`, list your own.
+    /// List the browser sessions, and the logins of one user or your own. Without the role `clusterAdmin`, list your own.
     List(List),
     /// Revoke sessions and their refresh tokens, and notify their applications.
     ///
@@ -46,7 +46,7 @@ pub(crate) struct List {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("sessions").args(["ids", "user"]).required(true)))]
 pub(crate) struct Revoke {
-    /// IDs of the sessions, as in `muster user session list`.
+    /// IDs of the sessions or logins, as in `muster user session list`.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// Revoke all sessions of this user (case-insensitive), and the tokens of `muster auth login`.
@@ -75,12 +75,14 @@ impl Session {
 #[derive(Serialize)]
 struct SessionsJson<'a> {
     sessions: Vec<SessionJson<'a>>,
+    logins: Vec<LoginJson<'a>>,
 }
 
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let mut sessions: Vec<BrowserSession> = Vec::new();
+        let mut logins = Vec::new();
         let now = loop {
             let request = ListSessionsRequest {
                 user: self.user.clone().unwrap_or_default(),
@@ -91,24 +93,30 @@ impl List {
                 request_failure(&server, "cannot list the sessions of", &status)
             })?;
             sessions.extend(page.sessions);
+            logins.extend(page.logins);
             if !page.more {
                 break page.time;
             }
         };
 
         sessions.sort_by_key(|it| (it.user.clone(), it.created_at.map(|time| time.seconds)));
-        let ids = sessions.iter().map(|session| session.id.clone()).collect();
-        let text = if sessions.is_empty() {
-            "no sessions\n".to_owned()
-        } else {
-            sessions_table(&sessions, now.as_ref())
-        };
-        let sessions = sessions.iter().map(session_json).collect();
-        self.remote.print(Listing::of_table(ids, text, SessionsJson { sessions }))
+        let names = sessions.iter().map(|session| session.id.clone()).collect();
+        let table = sessions_table(&sessions, now.as_ref());
+        let text = table.text_or("no browser sessions")
+            + &logins_table(&logins, now.as_ref())
+                .section("\nLogins at terminals and in the console:");
+        let json = output::to_json(SessionsJson {
+            sessions: sessions.iter().map(session_json).collect(),
+            logins: logins.iter().map(login_json).collect(),
+        });
+        self.remote.print(Listing { names, text, rows: table.rows(), json })
     }
 }
 
-fn sessions_table(sessions: &[BrowserSession], now: Option<&Timestamp>) -> String {
+fn sessions_table<'a>(
+    sessions: &'a [BrowserSession],
+    now: Option<&Timestamp>,
+) -> Table<&'a BrowserSession> {
     Table::of(sessions)
         .column("ID", |it| &it.id)
         .column("USER", |it| &it.user)
@@ -117,7 +125,34 @@ fn sessions_table(sessions: &[BrowserSession], now: Option<&Timestamp>) -> Strin
         .column("STARTED", |it| ago(it.created_at.as_ref(), now))
         .column("EXPIRES", |it| in_future(it.expires_at.as_ref(), now).replace("now", "expired"))
         .column("CLIENTS", clients_text)
-        .text()
+}
+
+fn logins_table<'a>(logins: &'a [Login], now: Option<&Timestamp>) -> Table<&'a Login> {
+    Table::of(logins)
+        .column("ID", |it| &it.id)
+        .column("USER", |it| &it.user)
+        .column("STARTED", |it| ago(it.created_at.as_ref(), now))
+        .column("EXPIRES", |it| in_future(it.expires_at.as_ref(), now))
+        .column("THIS TERMINAL", |it| yes_or_no(it.current))
+}
+
+#[derive(Serialize)]
+struct LoginJson<'a> {
+    id: &'a str,
+    user: &'a str,
+    created_at: String,
+    expires_at: String,
+    current: bool,
+}
+
+fn login_json(login: &Login) -> LoginJson<'_> {
+    LoginJson {
+        id: &login.id,
+        user: &login.user,
+        created_at: whole_seconds(login.created_at.as_ref()),
+        expires_at: whole_seconds(login.expires_at.as_ref()),
+        current: login.current,
+    }
 }
 
 fn clients_text(session: &BrowserSession) -> String {
@@ -225,7 +260,7 @@ impl Revoke {
         }
         if !is_for_user {
             output::write_stderr_line(
-                "the tokens of muster login stay valid: --user revokes them, too",
+                "other logins stay valid, such as those of terminals: --user revokes all",
             );
         }
         if response.tokens > 0 {

@@ -125,7 +125,7 @@ impl AuthTokens {
     }
 
     /// The spellings of a principal that have unrevoked tokens.
-    pub(crate) fn spellings(&self, principal: &str) -> Vec<&str> {
+    pub fn spellings(&self, principal: &str) -> Vec<&str> {
         let folded = UserName::folded(principal);
         let plain = self.unrevoked_counts.get_key_value(folded.as_str()).map(|(name, _)| name);
         let others = self.other_spellings.range((folded.clone(), Arc::<str>::from(""))..);

@@ -9,7 +9,7 @@ use crate::rejection::invalid;
 use crate::{limits, secret};
 
 /// The list of all prefixes in `principal` needs it.
-pub(super) const USER_PREFIX: &str = "user:";
+pub const USER_PREFIX: &str = "user:";
 
 /// `user:ADDRESS`. Clusters distinguish upper and lower case, and so does `==`. Muster treats all
 /// spellings as one person, and so do the methods that ignore case.

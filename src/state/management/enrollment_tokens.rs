@@ -67,6 +67,11 @@ impl EnrollmentTokens {
         Err(rejection::new(RejectionKind::EnrollmentTokenInvalid))
     }
 
+    /// The valid tokens that can enroll only this cluster.
+    pub fn for_cluster(&self, id: &str, now: LogTime) -> impl Iterator<Item = &EnrollmentToken> {
+        self.iter().filter(move |it| !id.is_empty() && it.cluster == id && now <= it.expires())
+    }
+
     pub(crate) fn set(&mut self, token: EnrollmentToken) {
         self.by_id.insert(id_of(&token.digest), Arc::new(token));
     }

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use muster_log::Rejection;
 use muster_replica::CallError;
+use muster_state::State;
 use muster_state::selector::named_clusters::ClusterChoice;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -55,6 +56,21 @@ pub trait Kind: DeserializeOwned + Serialize + JsonSchema + PartialEq {
     fn title(name: &str) -> String {
         format!("{} {name}", Self::NOUN)
     }
+
+    /// The key under which the state remembers that a file declares an entry.
+    fn declaration_key(name: &str) -> String {
+        format!("{}:{name}", Self::NOUN)
+    }
+
+    /// Not for policies and silences, which store that themselves.
+    fn is_declared(state: &State, name: &str) -> bool {
+        state.management().declared().contains(&Self::declaration_key(name))
+    }
+}
+
+/// For the description of an entry.
+pub fn in_files_text(is_declared: bool) -> &'static str {
+    if is_declared { "yes, so muster apply undoes other changes" } else { "no" }
 }
 
 /// All roles of a principal, such as `clusterAdmin` and `licenseAdmin`.

@@ -1,5 +1,6 @@
 //! Enrollment tokens, and the files with which a cluster enrolls itself.
 
+mod repetition;
 mod setup;
 mod url;
 

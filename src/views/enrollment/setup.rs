@@ -4,7 +4,7 @@ use muster_base::net::address::Address;
 use muster_proto::v1::CreateEnrollmentTokenResponse;
 use serde_json::json;
 
-use super::{ClusterUrl, console_client};
+use super::{ClusterUrl, console_client, repetition};
 use crate::shell::quote;
 
 /// The Secrets that the agent's chart creates.
@@ -14,6 +14,8 @@ const CA_SECRET: &str = "muster-agent-ca";
 const AGENT_VALUES: &str = "agent.yaml";
 const PACHYDERM_VALUES: &str = "pachyderm.yaml";
 const CA_PATCH: &str = "ca-patch.yaml";
+const PACHD_PATCH: &str = "pachd-ca.yaml";
+const CONSOLE_PATCH: &str = "console-ca.yaml";
 const CA: &str = "ca.crt";
 
 /// Where pachd receives the browser after a login, without a proxy.
@@ -72,6 +74,10 @@ impl ClusterSetup<'_> {
             Platform::Kubernetes(kubernetes) => {
                 add(AGENT_VALUES, self.agent_values(kubernetes));
                 add(PACHYDERM_VALUES, self.pachyderm_values(kubernetes));
+                if !self.ca_cert.is_empty() {
+                    add(PACHD_PATCH, pachd_patch());
+                    add(CONSOLE_PATCH, console_patch());
+                }
                 if self.needs_patch(kubernetes) {
                     add(CA_PATCH, format!("stringData:\n  muster-ca.crt: {}", json!(self.ca_cert)));
                 }
@@ -121,11 +127,24 @@ impl ClusterSetup<'_> {
             place("--context")
         ));
         // Without a version, Helm would also upgrade Pachyderm to its latest release.
-        commands.push(format!(
+        let upgrade = format!(
             "helm upgrade {release} pachyderm/pachyderm{helm} --reuse-values -f {} \
              --set-string \"pachd.storage.local.hostPath=${{disk%pachd}}\" \
              --version \"$(helm get metadata {release}{helm} | sed -n 's/^VERSION: //p')\"",
             file(PACHYDERM_VALUES)
+        );
+        if self.ca_cert.is_empty() {
+            commands.push(upgrade);
+            return commands;
+        }
+
+        // Helm keeps the fields that a patch adds, as long as they are not in the chart's manifest.
+        let kubectl = place("--context");
+        commands.push(format!("{upgrade} &&"));
+        commands.push(format!(
+            "for it in $(kubectl get deployment pachd console{kubectl} --ignore-not-found -o name); \
+             do kubectl patch \"$it\"{kubectl} --patch-file {}\"${{it#*/}}-ca.yaml\"; done",
+            file("")
         ));
         commands
     }
@@ -142,17 +161,12 @@ impl ClusterSetup<'_> {
 
     /// What to know, and to do, before the commands.
     pub fn remarks(&self) -> Vec<String> {
-        let mut remarks = vec![
-            "If the cluster has no auth yet, this turns it on, which stops every program without a token.".to_owned(),
-        ];
-        if let Platform::Kubernetes(_) = self.platform {
-            remarks.push("With an external Postgres, first create the database dex there, or pachd does not start.".to_owned());
-            if !self.ca_cert.is_empty() {
-                remarks.push(format!(
-                    "Pachyderm's Console cannot sign in until it trusts {CA}. Append that to tls.crt in the Secret \
-                     proxy.tls.secretName. If the proxy has none, give Muster a publicly trusted certificate first."
-                ));
-            }
+        let mut remarks = repetition::remarks(self.created, self.url);
+        if !self.created.existing.as_ref().is_some_and(|cluster| cluster.auth_enabled) {
+            remarks.push(
+                "If the cluster has no auth yet, this turns it on, which stops every program without a token."
+                    .to_owned(),
+            );
         }
         match &self.platform {
             Platform::Kubernetes(kubernetes) if kubernetes.image.is_empty() => remarks.push(format!(
@@ -274,6 +288,41 @@ impl ClusterSetup<'_> {
     }
 }
 
+/// Go reads this directory beside the image's own certificates, so pachd needs no variable that the chart
+/// could remove.
+fn pachd_patch() -> String {
+    ca_patch(
+        "pachd",
+        "volumeMounts: [{name: muster-ca, mountPath: /etc/pki/tls/certs, readOnly: true}]",
+    )
+}
+
+/// With a certificate of the proxy, the chart may set the same variable. So the patch keeps its value, and
+/// mounts the CA over that file.
+fn console_patch() -> String {
+    const FILE: &str = "/pach-tls/certs/root.crt";
+    let fields = format!(
+        "env: [{{name: NODE_EXTRA_CA_CERTS, value: {FILE}}}]\n        \
+         volumeMounts: [{{name: muster-ca, mountPath: {FILE}, subPath: {CA}, readOnly: true}}]"
+    );
+    ca_patch("console", &fields)
+}
+
+fn ca_patch(container: &str, fields: &str) -> String {
+    format!(
+        "# Makes {container} trust Muster's CA. An upgrade of Pachyderm keeps this patch.
+spec:
+  template:
+    spec:
+      containers:
+      - name: {container}
+        {fields}
+      volumes:
+      - name: muster-ca
+        secret: {{secretName: {CA_SECRET}, items: [{{key: {CA}, path: {CA}}}]}}"
+    )
+}
+
 /// Empty for an empty value.
 fn flag(name: &str, value: &str) -> String {
     if value.is_empty() { String::new() } else { format!(" {name} {}", quote(value)) }
@@ -328,7 +377,9 @@ mod tests {
         assert!(commands[0].ends_with("-f 'my files/agent.yaml' &&"), "{commands:?}");
 
         let (files, commands) = written("PEM", Platform::Kubernetes(Kubernetes::default()));
-        assert!(files[1].text.contains(CA_SECRET) && commands.len() == 3);
+        assert!(files[1].text.contains(CA_SECRET) && commands.len() == 4);
+        assert_eq!(names(&files)[2..], [PACHD_PATCH, CONSOLE_PATCH, CA]);
+        assert!(commands[3].ends_with(r#"'my files/'"${it#*/}-ca.yaml"; done"#), "{commands:?}");
 
         let own_tls = Kubernetes { pachd_tls_secret: "own", ..Kubernetes::default() };
         let (files, commands) = written("PEM", Platform::Kubernetes(own_tls));

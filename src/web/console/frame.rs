@@ -54,6 +54,12 @@ impl Frame<'_> {
         Time::exact(self.context.shown_time())
     }
 
+    /// Whether the replica still answers from its last known state.
+    pub(super) fn shows_known_state(&self) -> bool {
+        let server = self.context.server;
+        server.reader.max_age().is_some_and(|age| age <= server.config.max_staleness)
+    }
+
     pub(super) fn age(&self) -> String {
         format_seconds(self.context.server.reader.max_age().unwrap_or_default().as_secs())
     }

@@ -2,9 +2,10 @@
 
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::set_silence_request::Length;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep, RoleChange, SetSilenceRequest};
 use muster_text::format_seconds;
-use muster_views::effects::{are_close, clusters_text, to_confirm};
+use muster_views::effects::{are_close, clusters_text, first_failure, to_confirm};
 use muster_views::silences::message::next_starts_text;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -34,18 +35,26 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
     is_new.then_some("The silence covers no further cluster: check the selector")
 }
 
+fn is_extension(request: &SetSilenceRequest) -> bool {
+    matches!(request.length, Some(Length::Extension(_)))
+}
+
 /// A schedule is always confirmed, because only its times show whether it means what was intended.
 async fn next_starts_line(context: &RequestContext, step: &Step) -> Result<Option<String>, Status> {
     let Step::SetSilence(request) = step else { return Ok(None) };
-    if request.schedule.is_none() && !request.update {
+    if is_extension(request) || (request.schedule.is_none() && !request.update) {
         return Ok(None);
     }
     let request = SetSilenceRequest { dry_run: true, ..request.clone() };
     let result = context.fleet().set_silence(request).await?.into_inner();
     let Some(silence) = result.current.first() else { return Ok(None) };
     let Some(duration) = silence.duration else { return Ok(None) };
+    let at_once = match (silence.waiting, result.previous.iter().any(|old| !old.waiting)) {
+        (false, false) => "It starts at once, because this moment is within its schedule. ",
+        _ => "",
+    };
     Ok(Some(format!(
-        "It silences {} for {} each time. The next starts are {}",
+        "{at_once}It silences {} for {} each time. The next starts are {}",
         clusters_text(result.clusters, &result.ids, 0),
         format_seconds(duration.seconds.unsigned_abs()),
         next_starts_text(silence, context.server.now()),
@@ -56,23 +65,23 @@ impl Plan {
     pub(super) async fn request(context: &RequestContext, step: Step) -> Result<Plan, Status> {
         let without_effects = warning_without_effects(&step);
         let is_removal = matches!(step, Step::EndSilence(_) | Step::RemoveReceiver(_));
-        let own_maintenance = if let Step::SetSilence(request) = &step {
-            (request.clusters == [context.get("cluster")]).then(|| request.name.clone())
-        } else {
-            None
+        let own_maintenance = match &step {
+            Step::SetSilence(request)
+                if is_extension(request) || request.clusters == [context.get("cluster")] =>
+            {
+                Some(request.name.clone())
+            }
+            _ => None,
         };
 
         let next_starts = next_starts_line(context, &step).await?;
 
         let request =
             PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
-        let mut response =
-            ManagementClient::new(context.channel()).plan(request).await?.into_inner();
-        if let Some(failure) = response.failures.pop() {
-            return Err(Status::new(failure.code.into(), failure.message));
-        }
+        let response = ManagementClient::new(context.channel()).plan(request).await?;
+        let mut response = first_failure(response.into_inner())?;
 
-        // The title of the form already says that this silence starts.
+        // The title of the form already says that this silence starts, or lasts longer.
         if let Some(all) = &mut response.effects
             && let Some(name) = own_maintenance
         {
@@ -84,7 +93,7 @@ impl Plan {
             response.effects.as_ref(),
             next_starts.as_deref().unwrap_or_default().as_bytes(),
         );
-        if plan.lines.is_empty() {
+        if plan.lines.is_empty() && next_starts.is_none() {
             plan.lines.extend(without_effects.map(str::to_owned));
         }
         plan.lines.extend(next_starts);

@@ -131,13 +131,17 @@ pub(super) fn count_of<T>(items: &[T], noun: &str) -> String {
     count(saturating_cast::<u64>(items.len()), noun)
 }
 
-/// A message of the API as a sentence. A user at its start keeps the prefix `user:` as it is.
-pub(super) fn sentence(text: &str) -> String {
+/// A user at the start of the text keeps the prefix `user:` as it is.
+pub(super) fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     let first = if UserName::is_user(text) { None } else { letters.next() };
-    let start = first.into_iter().flat_map(char::to_uppercase);
+    first.into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+}
+
+/// A message of the API as a sentence.
+pub(super) fn sentence(text: &str) -> String {
     let end = if text.is_empty() || text.ends_with('.') { "" } else { "." };
-    start.chain(letters).chain(end.chars()).collect()
+    capitalized(text) + end
 }
 
 pub(super) fn or_dash(text: &str) -> String {

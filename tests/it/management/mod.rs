@@ -13,6 +13,7 @@ mod expiring;
 mod history;
 mod locks;
 mod new_ca;
+mod one_guard;
 mod one_plan;
 mod own_access;
 mod people;

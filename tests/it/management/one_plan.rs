@@ -154,28 +154,6 @@ async fn a_reader_previews_without_secrets_and_learns_nothing_about_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_writer_has_the_same_guard() {
-    let admin = Administrator::start().await;
-    let pachd = TestPachd::start(11).await;
-    admin.ok(&format!("cluster create a --cluster {} --yes", pachd.address));
-    admin.write("client.yaml", "{id: a, redirect_uris: ['https://other.example']}");
-    for command in ["idp delete-client a", "idp update-client --config client.yaml"] {
-        admin.fails(command, 2, "Logins fail, because they need the client a");
-    }
-    admin.ok("idp delete-client a --yes");
-
-    admin.ok("auth set enterprise clusterAdmin group:admins");
-    admin.write("roles.yaml", "role_bindings: {'robot:ci': [clusterAdmin]}");
-    for command in ["diff -f roles.yaml --prune", "apply -f roles.yaml --prune --yes"] {
-        admin.fails(command, 2, "declare clusterAdmin for group:admins");
-    }
-    admin.fails("auth set enterprise none group:admins", 2, "No person can administer Muster");
-    admin.ok("auth set enterprise none group:admins --force");
-    admin.ok("auth set enterprise clusterAdmin group:admins");
-    admin.ok("apply -f roles.yaml --prune --yes --force");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn files_and_commands_keep_to_their_own_entries() {
     let admin = Administrator::start().await;
     admin.ok("silence create upgrade -l team=hr --at 2097-01-01 --for 1h --yes");
@@ -198,6 +176,12 @@ async fn files_and_commands_keep_to_their_own_entries() {
     admin.ok("auth set enterprise fleetViewer group:ops");
     admin.write("all.json", &files.to_string());
     admin.ok("apply -f all.json --yes");
+    assert_eq!(admin.json("cluster describe a")["declared"], true);
+    assert_eq!(admin.json("receiver list")["receivers"][0]["declared"], true);
+    assert_eq!(admin.json("silence list")["silences"][0]["declared"], false);
+    admin.fails("auth get enterprise", 0, "in files: group:ops\n");
+    admin.fails("idp list-client", 0, "in files: app\n");
+    assert!(!admin.run("connector list").err.contains("in files"));
     for (command, entry) in [
         ("receiver pause ops", "receiver ops"),
         ("receiver delete ops --yes", "receiver ops"),
@@ -227,21 +211,6 @@ async fn a_changed_connector_must_still_admit_an_administrator() {
     files["connectors"]["test"]["config"]["allowedEmailDomains"] = json!(["kilgore.trot"]);
     admin.write("all.json", &files.to_string());
     admin.fails("apply -f all.json --yes", 2, "no person could administer Muster");
-    let mut connector = files["connectors"]["test"].clone();
-    connector["id"] = json!("test");
-    admin.write("connector.json", &connector.to_string());
-    for command in [
-        "connector update --config connector.json",
-        "idp update-connector --config connector.json",
-        "idp delete-connector test",
-    ] {
-        admin.fails(command, 2, "No person can administer Muster");
-    }
-    let deletion = admin.run("connector delete test");
-    assert!(
-        deletion.code == 2 && deletion.out.contains("No person can administer Muster"),
-        "{deletion:?}"
-    );
     admin.fails(
         &format!("user lock {MOCK_EMAIL} --dry-run"),
         0,

@@ -15,6 +15,17 @@
   {{- end }}
 {{- end }}
 
+{{- /* Only a pachd that is a member of an enterprise server runs without the database dex. The bundled Postgres has it. */}}
+{{- if not (or .Values.pachd.hasDexDatabase (lookup "v1" "Service" $namespace "postgres")) }}
+  {{- range $pod.containers }}
+    {{- range .env }}
+      {{- if eq .name "ENTERPRISE_MEMBER" }}
+        {{- fail "pachd will need the database dex: run `CREATE DATABASE dex OWNER PACHD_USER` in its Postgres, and repeat this command with --set pachd.hasDexDatabase=true" }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- $earlier := lookup "v1" "Secret" $namespace $name | default (lookup "v1" "Secret" $namespace .Values.credentials.existingSecret) | dig "data" dict }}
 {{- $ofPachd := "" }}
 {{- range $pod.containers }}

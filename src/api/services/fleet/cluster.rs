@@ -11,9 +11,11 @@ use muster_state::fleet::health::record;
 use muster_state::fleet::health::status::Status as Health;
 use muster_state::fleet::health::timeline::Liveness;
 use muster_state::fleet::tiers::{is_production, loss_severity};
+use muster_state::management::enrollment_tokens;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
+use muster_views::configuration::{self, Kind as _};
 use muster_views::silences::message::to_message;
 use muster_views::urgency::OutagePhase;
 use tonic::Status;
@@ -64,6 +66,7 @@ pub(crate) fn fleet_cluster(
         recovered: outage_phase(cluster, liveness_message(cluster, liveness))
             == OutagePhase::Recovered,
         has_agent: cluster.has_agent(),
+        declared: configuration::Cluster::is_declared(state, id),
         incident: outage_incident(state, id),
         component: component_name(liveness).to_owned(),
         id: id.to_owned(),
@@ -189,11 +192,13 @@ pub(super) fn describe(
     let planned = monitoring.planned_silences().iter();
     let running =
         planned.filter(|parsed| !parsed.silence.is_waiting() && parsed.selects(id, cluster));
+    let tokens = state.management().enrollment_tokens().for_cluster(id, now);
     Ok(DescribeResponse {
         maintenance: running.map(|parsed| to_message(&parsed.silence, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         outage_severity: severity_name(loss_severity(cluster.tier())).to_owned(),
         outage_receivers: coverage::receivers_of(state, id, cluster),
+        enrollment_tokens: tokens.map(|token| enrollment_tokens::id_of(&token.digest)).collect(),
         heartbeats: heartbeats.collect(),
         events: events
             .take(EVENTS_MAX)

@@ -2,7 +2,7 @@
 
 pub(super) mod attributes;
 mod availability;
-mod cluster;
+pub(crate) mod cluster;
 mod event_details;
 mod events;
 pub(super) mod liveness;
@@ -149,11 +149,12 @@ impl fleet_server::Fleet for FleetService {
             };
             Ok((change, response))
         };
-        let (change, response) = self.admission.dry_run(&call, &state, rehearse).await?;
-
         if is_dry_run {
             call.origin.set_plain_read();
-        } else {
+        }
+        let (change, response) = self.admission.dry_run(&call, &state, rehearse).await?;
+
+        if !is_dry_run {
             change.apply(self.server, &repetition::with_response(call, &response)).await?;
         }
         Ok(Response::new(response))

@@ -17,14 +17,13 @@ use muster_replica::health::Declared;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
-use muster_state::identity::accounts::AccountRef;
-use muster_views::configuration;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error, with_warnings};
-use crate::declarations::warning_if_declared;
+use crate::dry_run::DryRun;
+use crate::guards;
 use crate::owners::refuse_if_owned;
 
 /// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
@@ -87,8 +86,6 @@ impl IdentityService {
         if let Some(change) = self.totp_change(Some(current), &checked) {
             warnings.insert(0, format!("connector {id}: {change}"));
         }
-        warnings
-            .extend(warning_if_declared::<configuration::Connector>(&state, &id).map(|it| it.text));
         Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings))
     }
 
@@ -172,25 +169,13 @@ impl IdentityService {
         call: Call,
         request: CountConnectorUsersRequest,
     ) -> Result<Response<CountConnectorUsersResponse>, Status> {
-        let (state, caller) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         if state.identity().connectors().get(&request.id).is_none() {
             return Err(Status::not_found(ID_NOT_FOUND));
         }
 
-        let counted = self.admission.search(&call, move |search| {
-            let own = state.people().find_person(caller.name()).unwrap_or_default();
-            let mut count = CountConnectorUsersResponse::default();
-            for account in search.scan(state.accounts().accounts_at(&request.id)) {
-                if state.people().has_other_account(account) {
-                    count.remaining += 1;
-                } else {
-                    count.leaving += 1;
-                    count.caller_leaves |= own.has_account(AccountRef::of_row(account));
-                }
-            }
-            count
-        });
-        Ok(Response::new(counted.await?))
+        let count = move |run: &mut DryRun<'_>| Ok(guards::count_users(run, &request.id));
+        Ok(Response::new(self.admission.dry_run(&call, &state, count).await?))
     }
 
     fn reject_if_set_by_environment(&self, verb: &str) -> Result<(), Status> {
@@ -262,7 +247,7 @@ impl IdentityService {
     }
 }
 
-/// Warnings for the administrator about a connector .
+/// Warnings for the administrator about a connector.
 pub(crate) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
     let warnings = checked.warnings(issuer(state)).into_iter();

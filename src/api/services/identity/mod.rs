@@ -6,6 +6,7 @@ mod client_settings;
 mod clients;
 pub(crate) mod connectors;
 mod issuer_probe;
+mod logins;
 mod sessions;
 mod settings;
 

@@ -13,9 +13,11 @@ use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
 use muster_state::rpcs::OTHERS_SESSIONS;
+use muster_state::secret::Digest;
+use muster_system::saturating_cast;
 use tonic::{Response, Status};
 
-use super::{ID_NOT_FOUND, IdentityService, RpcResult};
+use super::{ID_NOT_FOUND, IdentityService, RpcResult, logins};
 use crate::services::with_user_prefix;
 
 /// Sessions in one response.
@@ -35,6 +37,12 @@ impl IdentityService {
             }
             caller.name().clone_into(&mut request.user);
         }
+        let mut logins = Vec::new();
+        if request.after_id.is_empty() {
+            let user = if request.user.is_empty() { caller.name() } else { &request.user };
+            logins = logins::list(&state, user, &call.caller, now);
+            logins.truncate(PAGE_MAX);
+        }
         let found = self.admission.search(&call, move |search| {
             let all = search.scan(state.identity().sign_ins().sessions.iter());
             let valid = all.filter(|it| it.id > request.after_id && now <= it.kept_until());
@@ -47,7 +55,7 @@ impl IdentityService {
         let mut sessions = found.await?;
         let more = sessions.len() > PAGE_MAX;
         sessions.truncate(PAGE_MAX);
-        Ok(Response::new(ListSessionsResponse { sessions, more, time: now.to_proto() }))
+        Ok(Response::new(ListSessionsResponse { sessions, more, time: now.to_proto(), logins }))
     }
 
     pub(crate) async fn revoke_sessions(
@@ -62,6 +70,15 @@ impl IdentityService {
         let mut call = call;
         let may_end_all =
             state.check_access(Some(&call.caller), OTHERS_SESSIONS, self.server.now()).is_ok();
+        let owner = if may_end_all { None } else { Some(caller.name()) };
+        let logins = logins::take(&state, &mut command.ids, owner);
+        let ended_logins = saturating_cast::<u64>(logins.len());
+        if !logins.is_empty() && command.ids.is_empty() && command.user.is_empty() {
+            self.end_logins(&call, logins).await?;
+            let response = RevokeSessionsResponse { number: ended_logins, ..Default::default() };
+            return Ok(Response::new(response));
+        }
+
         if !may_end_all && ends_only_own(&state, &command, caller.name()) {
             // The ID of an ended session could lead to a later session of that browser.
             command
@@ -75,9 +92,10 @@ impl IdentityService {
         }
         let user = command.user.clone();
         let log::SessionsEnded { number, tokens, refresh_tokens } =
-            self.server.identity.send(call, command).await?;
+            self.server.identity.send(call.clone(), command).await?;
+        self.end_logins(&call, logins).await?;
         Ok(Response::new(RevokeSessionsResponse {
-            number,
+            number: number + ended_logins,
             tokens,
             refresh_tokens,
             signs_out_of_clusters: state
@@ -87,6 +105,16 @@ impl IdentityService {
             id_tokens_stay: self.server.reader.local().people().may_have_id_token(&user),
             enrollments: Vec::new(),
         }))
+    }
+
+    /// The caller's own token ends last, because it authorizes the other commands.
+    async fn end_logins(&self, call: &Call, mut digests: Vec<Digest>) -> Result<(), Status> {
+        digests.sort_by_key(|digest| logins::is_of_caller(digest, &call.caller));
+        for digest in digests {
+            let command = log::RevokeToken { token_digest: digest.to_vec().into() };
+            self.server.session.send(call.without_request_id(), command).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn reset_totp(

@@ -1,5 +1,6 @@
 //! Enrollments and their tokens.
 
+use crate::services::fleet::cluster::fleet_cluster;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,6 +41,9 @@ pub(super) async fn enroll(
 ) -> Result<EnrollResponse, Status> {
     let server = service.server;
     let is_dry_run = request.dry_run;
+    if is_dry_run {
+        call.origin.set_plain_read();
+    }
     let command = enroll_command(server, &call, &state, request)?;
 
     let planned = command.clone();
@@ -53,9 +57,7 @@ pub(super) async fn enroll(
     let mut response = service.admission.dry_run(&call, &state, rehearse).await?;
     response.signs_out_users = !server.followed_connectors(&state).is_empty();
 
-    if is_dry_run {
-        call.origin.set_plain_read();
-    } else {
+    if !is_dry_run {
         server.management.send(call.without_request_id(), command).await?;
     }
     Ok(response)
@@ -266,7 +268,12 @@ pub(super) async fn create_token(
 
     let state = service.server.reader.local();
     let stored = state.management().enrollment_tokens().find(&token.digest, LogTime::NEVER);
+    let now = service.server.now();
+    let id = token.cluster.as_str();
+    let earlier = state.management().enrollment_tokens().for_cluster(id, now);
     Ok(CreateEnrollmentTokenResponse {
+        existing: state.fleet().get(id).map(|cluster| fleet_cluster(&state, id, cluster, now)),
+        earlier_tokens: earlier.filter(|it| it.digest != token.digest).map(token_message).collect(),
         token: Some(token_message(stored.unwrap_or(&token))),
         secret,
         shared_address: shared_address(service.server, &state).unwrap_or_default(),

@@ -3,14 +3,14 @@
 use muster_base::secrets::data_key::DataKey;
 use muster_identity::validation::CheckedConnector;
 use muster_log::{
-    ConfirmPolicies, DeleteClient, DeleteConnector, RemoveReceiver, Texts, UpdateClient,
-    UpdateConnector,
+    ConfirmPolicies, CreateConnector, DeleteClient, DeleteConnector, RemoveReceiver, Texts,
+    UpdateClient, UpdateConnector,
 };
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ClientUpdate, ConnectorUpdate, EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse,
-    PlanStep, RoleChange, SetSilenceRequest, StartMaintenanceRequest, WarningKind,
+    PlanStep, SetSilenceRequest, StartMaintenanceRequest, WarningKind,
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
@@ -86,14 +86,30 @@ pub(super) async fn plan(
             ));
         }
     }
-    Ok(PlanResponse { effects: Some(effects), failures, role_changes: rehearsed.role_changes })
+    Ok(PlanResponse { effects: Some(effects), failures, ..rehearsed.results })
 }
 
 #[derive(Default)]
 struct Rehearsed {
-    role_changes: Vec<RoleChange>,
+    results: PlanResponse,
     /// They must still be tested at their providers.
     connectors: Vec<CheckedConnector>,
+}
+
+fn create_connector(
+    run: &mut DryRun<'_>,
+    identity: &IdentityService,
+    new: ConnectorUpdate,
+) -> Result<CheckedConnector, Status> {
+    run.check_access(CreateConnector::ACCESS).map_err(CallError::Rejected)?;
+    let checked = identity.validate(IdpConnector { name: new.id.clone(), ..connector_of(new) })?;
+    identity.require_no_faults(&run.after, &checked)?;
+    run.execute(CreateConnector { connector: Some(checked.record.clone()) })?;
+    Ok(checked)
+}
+
+fn connector_of(ConnectorUpdate { id, r#type, config }: ConnectorUpdate) -> IdpConnector {
+    IdpConnector { id, r#type, json_config: config, ..IdpConnector::default() }
 }
 
 fn update_connector(
@@ -104,13 +120,8 @@ fn update_connector(
     run.check_access(UpdateConnector::ACCESS).map_err(CallError::Rejected)?;
     let stored =
         run.after.identity().connectors().require(&update.id).map_err(CallError::Rejected)?;
-    let given = IdpConnector {
-        id: update.id,
-        r#type: update.r#type,
-        json_config: update.config,
-        config_version: stored.version.saturating_add(1),
-        ..IdpConnector::default()
-    };
+    let config_version = stored.version.saturating_add(1);
+    let given = IdpConnector { config_version, ..connector_of(update) };
     let checked = identity.validate(identity.merge(given, stored)?)?;
     identity.require_no_faults(&run.after, &checked)?;
     run.execute(UpdateConnector { connector: Some(checked.record.clone()) })?;
@@ -124,6 +135,7 @@ fn is_about_logins(step: &PlanStep) -> bool {
             Step::DeleteClient(_)
                 | Step::DeleteConnector(_)
                 | Step::UpdateClient(_)
+                | Step::CreateConnector(_)
                 | Step::UpdateConnector(_)
         )
     )
@@ -168,16 +180,29 @@ fn rehearse(
         Step::RemovePolicy(request) => run.execute(policies::removal(request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
         Step::SetRoles(request) => {
-            rehearsed.role_changes.push(super::role_changes::rehearse(run, request)?);
+            rehearsed.results.role_changes.push(super::role_changes::rehearse(run, request)?);
             Ok(())
         }
         Step::SetReceiver(request) => {
             let (command, _) = notification::command(request, &run.after, key)?;
-            run.execute(command)
+            let name = command.settings.as_ref().map_or_default(|it| it.name.clone());
+            run.execute(command)?;
+            let planned = run.after.receivers().get(&name);
+            let masked = planned.and_then(|it| notification::masked_message(it, key));
+            rehearsed.results.receivers.extend(masked);
+            Ok(())
         }
         Step::RemoveReceiver(request) => run.execute(RemoveReceiver { name: request.name }),
         Step::DeleteClient(id) => run.execute(DeleteClient { id }),
-        Step::DeleteConnector(id) => run.execute(DeleteConnector { id }),
+        Step::DeleteConnector(id) => {
+            run.execute(DeleteConnector { id: id.clone() })?;
+            rehearsed.results.connector_users.push(guards::count_users(run, &id));
+            Ok(())
+        }
+        Step::CreateConnector(new) => {
+            rehearsed.connectors.push(create_connector(run, identity, new)?);
+            Ok(())
+        }
         Step::UpdateConnector(update) => {
             rehearsed.connectors.push(update_connector(run, identity, update)?);
             Ok(())

@@ -61,11 +61,12 @@ pub(super) async fn rotate_secrets(
         };
         Ok((ids, response))
     };
-    let (ids, response) = service.search(&call, state, select).await?;
-
     if request.dry_run {
         call.origin.set_plain_read();
-    } else {
+    }
+    let (ids, response) = service.search(&call, state, select).await?;
+
+    if !request.dry_run {
         request_rotations(service, &repetition::with_response(call, &response), &ids).await?;
     }
     Ok(response)

@@ -24,6 +24,7 @@ use muster_state::notifications::{
 };
 use muster_state::{LogTime, State, versions};
 use muster_system::saturating_cast;
+use muster_views::configuration::{Kind as _, Receiver};
 use tonic::{Request, Response, Status};
 
 use self::settings::StoredCredentials;
@@ -269,7 +270,7 @@ pub(super) fn command(
     Ok((command, generated))
 }
 
-pub(super) fn masked_message(
+pub(crate) fn masked_message(
     receiver: &ReceiverRecord,
     key: Option<&DataKey>,
 ) -> Option<NotificationReceiver> {
@@ -323,6 +324,7 @@ fn status_message(
     Some(ReceiverStatus {
         receiver: Some(settings::to_message(settings, urls.clone())),
         version: versions::of(settings),
+        declared: Receiver::is_declared(state, &settings.name),
         clusters: coverage::count_clusters(state, receiver),
         warnings: coverage::receiver_gaps(state, receiver),
         disabled: receiver.disabled,

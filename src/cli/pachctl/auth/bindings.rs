@@ -1,5 +1,7 @@
 //! Role bindings and permissions.
 
+use crate::apply::declared;
+use muster_views::configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
@@ -8,7 +10,7 @@ use muster_pachyderm::auth_v2::{
     ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
 };
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{PlanRequest, PlanStep, RoleChange, ServerRoles};
+use muster_proto::v1::{RoleChange, ServerRoles};
 use muster_views::roles;
 use serde::Serialize;
 
@@ -16,7 +18,7 @@ use crate::arguments::shown::Shown;
 use crate::client::config::ContextKind;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
-use crate::cluster::effects::Consent;
+use crate::cluster::effects::{self, Consent};
 use crate::output::{self, Exit, Failure};
 
 /// Printed in the help and after the role was granted.
@@ -167,6 +169,7 @@ pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<()
         GetRoles::Repo { repo, project, shown } => (BindingResource::Repo { repo, project }, shown),
     };
     let server = Server::open(invocation, target.context_kind()).await?;
+    let is_of_muster = matches!(target, BindingResource::Enterprise);
     let request = GetRoleBindingRequest { resource: Some(target.resource(&server)) };
     let response = server.call(server.auth().get_role_binding(request)).await;
     let binding =
@@ -177,7 +180,11 @@ pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<()
         .iter()
         .map(|(principal, roles)| (principal.clone(), roles.roles.keys().cloned().collect()));
     let json = BindingsJson { bindings: roles_by_principal.collect() };
-    shown.print(&lines(binding), &json)
+    shown.print(&lines(binding), &json)?;
+    if is_of_muster {
+        declared::print_note::<configuration::RoleBinding>(&server).await;
+    }
+    Ok(())
 }
 
 /// One line for each principal, sorted.
@@ -259,11 +266,8 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
 
 /// Lets Muster judge the principal. None if the change itself will fail, with the words of pachctl.
 async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>, Failure> {
-    let request = async |change| {
-        let steps = vec![PlanStep { request: Some(Step::SetRoles(change)) }];
-        let request = PlanRequest { steps, ..PlanRequest::default() };
-        Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default()
-    };
+    let request =
+        async |change| effects::plan(server, Step::SetRoles(change)).await.unwrap_or_default();
     let consent = Consent::force(change.force);
     let mut plan = request(change.clone()).await;
     if let Some(failure) = plan.failures.pop() {
@@ -275,11 +279,7 @@ async fn plan(server: &Server, change: ServerRoles) -> Result<Option<RoleChange>
         return Ok(None);
     }
 
-    let effects = plan.effects.unwrap_or_default();
-    consent.require_for(&effects)?;
-    for warning in &effects.warnings {
-        output::write_stderr_line(&format!("note: {warning}"));
-    }
+    consent.require_for(&plan.effects.unwrap_or_default())?;
     Ok(plan.role_changes.pop())
 }
 

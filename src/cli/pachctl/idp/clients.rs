@@ -1,5 +1,7 @@
 //! OIDC clients: applications that may request tokens.
 
+use crate::apply::declared;
+use muster_views::configuration::Client;
 use std::time::Duration;
 
 use clap::Args;
@@ -232,7 +234,9 @@ pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failur
     let names: Vec<String> = found.iter().map(|client| client.id.clone()).collect();
     let text = output::lines(&names);
     let json = output::to_json(ClientsJson { clients: listed.collect() });
-    style.print(Listing { names, rows: text.clone(), text, json })
+    style.print(Listing { names, rows: text.clone(), text, json })?;
+    declared::print_note::<Client>(server).await;
+    Ok(())
 }
 
 #[cfg(test)]

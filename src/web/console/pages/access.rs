@@ -1,5 +1,6 @@
 //! The roles of principals on the server. Their page also lists the tokens.
 
+use muster_views::configuration::{Kind as _, RoleBinding};
 use std::collections::BTreeMap;
 
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
@@ -13,7 +14,7 @@ use muster_views::roles::{has_missed, remaining, result};
 use muster_views::users::principal_of;
 use tonic::{Code, Status};
 
-use super::section::{Cell, Filter, Section, Sections, column};
+use super::section::{Cell, Filter, IN_FILES, Section, Sections, column};
 use super::tokens;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -44,7 +45,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let is_admin = context.may(EXTRACT_TOKENS);
     let mut roles = Section {
         title: "Roles at Muster",
-        columns: vec![column("Who"), column("Roles")],
+        columns: vec![column("Who"), column("Roles"), IN_FILES],
         empty: "No one has a role. Start with the read-only role:".to_owned(),
         first_step: "muster auth set enterprise fleetViewer allClusterUsers",
         ..Section::default()
@@ -54,7 +55,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     }
     let roles =
         roles.paged(context, "after-principal", bindings(context).await?, |principal, names| {
-            vec![Cell::text(&names.join(", ")), edit_action(principal)]
+            let is_declared = RoleBinding::is_declared(&context.state, principal);
+            vec![Cell::text(&names.join(", ")), Cell::in_files(is_declared), edit_action(principal)]
         });
 
     let sections = vec![roles, tokens::section(context).await?];
@@ -184,5 +186,7 @@ fn plan_roles(plan: &Plan) -> Plan {
     if !lines.is_empty() {
         lines.extend(remaining(change));
     }
-    Plan::of_lines([lines, plan.lines.clone()].concat())
+    let mut shown = Plan::of_lines([lines, plan.lines.clone()].concat());
+    shown.dangers.clone_from(&plan.dangers);
+    shown
 }

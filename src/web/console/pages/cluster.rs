@@ -11,6 +11,7 @@ use muster_types::component::Component;
 use muster_views::availability::outages;
 use muster_views::cluster::{Cluster, Flag};
 use muster_views::condition::notification_text;
+use muster_views::configuration::in_files_text;
 use muster_views::fleet::{NO_PROBES, probe_outcome_name};
 use muster_views::incident::IncidentList;
 use tonic::Status;
@@ -142,7 +143,7 @@ pub(super) async fn requested(context: &RequestContext) -> Result<Cluster, Statu
     present(describe(context).await?.cluster).map(Cluster::from)
 }
 
-async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> {
+pub(super) async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> {
     let request = DescribeRequest { id: context.get("id").to_owned() };
     Ok(context.fleet().describe(request).await?.into_inner())
 }
@@ -285,6 +286,7 @@ fn facts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("Auth", auth),
         ("OIDC client", &cluster.client_id),
         ("Interval", &interval),
+        ("In files", in_files_text(cluster.declared)),
     ];
     facts.into_iter().map(|(name, value)| (name, or_dash(value))).collect()
 }

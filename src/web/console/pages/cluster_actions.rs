@@ -117,7 +117,8 @@ fn edited(context: &RequestContext, cluster: &Cluster) -> Result<SetAttributesRe
 }
 
 pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
-    let cluster = requested(context).await?;
+    let described = super::cluster::describe(context).await?;
+    let cluster = Cluster::from(described.cluster.unwrap_or_default());
     if cluster.is_own_registration() {
         return Err(Status::failed_precondition(
             "this is the registration of Muster itself, without which it refuses its users",
@@ -144,6 +145,11 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
         )
     };
 
+    let tokens = match described.enrollment_tokens.as_slice() {
+        [] => String::new(),
+        ids => format!(" These enrollment tokens are revoked: {}.", ids.join(", ")),
+    };
+
     Form::new(context, &format!("Delete {id}"), command.argument(id), &cluster_url(id))
         .effect(format!(
             "If the cluster still runs, it disables its enterprise features at its next \
@@ -154,7 +160,7 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
             "The cluster's incidents are closed, and its availability history is deleted. \
              Policies and locks no longer apply to it.",
         )
-        .effect(logins)
+        .effect(logins + &tokens)
         .effect("The cluster's data and role bindings remain.")
         .confirm_name(id)
         .run_then("Delete the cluster", "/console/clusters", async {

@@ -5,7 +5,7 @@ use futures::StreamExt as _;
 use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent, Liveness};
 use muster_state::events::type_names;
 use muster_text::csv;
-use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line};
+use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line, event_outcome};
 use muster_views::incident::Severity;
 use tonic::Status;
 
@@ -13,8 +13,7 @@ use super::{Choice, PAGE_SIZE, choices};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::request_context::RequestContext;
-use crate::console::text::sentence;
-use crate::console::text::{Time, Tone, cluster_url};
+use crate::console::text::{Time, Tone, capitalized, cluster_url, sentence};
 use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/events";
@@ -28,7 +27,7 @@ pub(super) struct EventList {
 struct Row {
     tone: Tone,
     message: String,
-    /// Who caused the event, and whether it has notified.
+    /// Who caused the event, and what became of it.
     detail: String,
     /// The incident of an outage.
     incident: Option<u64>,
@@ -83,13 +82,9 @@ fn detail(event: &FleetEvent) -> String {
     if !event.principal.is_empty() && meaning(event) != EventMeaning::Acknowledgement {
         parts.push(format!("By {}", event.principal));
     }
-    if !event.suppressed.is_empty() {
-        parts.push(format!("Not notified: {}", event.suppressed));
-    } else if is_outage(event) && event.severity.is_empty() {
-        parts.push("Not notified".to_owned());
-    } else if is_outage(event) {
-        // Only the incident knows whether a receiver has got it.
-        parts.push(format!("Opened a {} incident", event.severity));
+    let outcome = event_outcome(event);
+    if !outcome.is_empty() && (is_outage(event) || !event.suppressed.is_empty()) {
+        parts.push(capitalized(&outcome));
     }
     parts.join(" · ")
 }

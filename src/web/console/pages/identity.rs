@@ -7,10 +7,11 @@ use muster_pachyderm::identity_v2::{
 use muster_proto::v1::provider_client::ProviderClient;
 use muster_proto::v1::{ListConnectorStatesRequest, ResetTotpRequest};
 use muster_state::rpcs;
+use muster_views::configuration::{Client, Connector, Kind as _};
 use muster_views::users::AFTER_TOTP_RESET;
 use tonic::Status;
 
-use super::section::{Cell, Filter, Row, Section, Sections, column, optional};
+use super::section::{Cell, Filter, IN_FILES, Row, Section, Sections, column, optional};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
@@ -29,12 +30,13 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     if !context.state.auth().is_on() {
         return Ok(context.show(&Sections::while_auth_is_off(frame)));
     }
-    let sections = vec![
-        issuer(context).await?,
-        connectors(context).await?,
-        clients(context).await?,
-        super::sessions::section(context, user(context)).await?,
-    ];
+    let mut sections =
+        vec![issuer(context).await?, connectors(context).await?, clients(context).await?];
+    let [browsers, logins] = super::sessions::sections(context, user(context)).await?;
+    sections.push(browsers);
+    if !user(context).is_empty() {
+        sections.push(logins);
+    }
     Ok(context.show(&Sections { frame, action: None, filters: FILTERS, sections }))
 }
 
@@ -82,6 +84,7 @@ async fn connectors(context: &RequestContext) -> Result<Section, Status> {
             optional("Type"),
             optional("Checked"),
             optional("Certificate ends"),
+            IN_FILES,
         ],
         empty: "Users sign in through a connector to your identity provider. Create one:"
             .to_owned(),
@@ -105,6 +108,7 @@ async fn connectors(context: &RequestContext) -> Result<Section, Status> {
             Cell::text(&kind),
             Cell::Time(context.relative(state.and_then(|state| state.checked_at))),
             Cell::Time(context.relative(state.and_then(|state| state.certificate_expires_at))),
+            Cell::in_files(Connector::is_declared(&context.state, id)),
         ]
     }))
 }
@@ -119,15 +123,16 @@ async fn clients(context: &RequestContext) -> Result<Section, Status> {
 
     let section = Section {
         title,
-        columns: vec![column("Client"), optional("Name"), column("Redirect URIs")],
+        columns: vec![column("Client"), optional("Name"), column("Redirect URIs"), IN_FILES],
         empty: "Each application that users sign in to needs a client. Create one:".to_owned(),
         first_step: "muster idp create-client",
         ..Section::default()
     };
     let clients =
         listed.clients.into_iter().map(|client| (client.id, (client.name, client.redirect_uris)));
-    Ok(section.paged(context, "after-client", clients, |_, (name, uris)| {
-        vec![Cell::text(&name), Cell::text(&uris.join(", "))]
+    Ok(section.paged(context, "after-client", clients, |id, (name, uris)| {
+        let is_declared = Client::is_declared(&context.state, id);
+        vec![Cell::text(&name), Cell::text(&uris.join(", ")), Cell::in_files(is_declared)]
     }))
 }
 

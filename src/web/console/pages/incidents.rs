@@ -199,7 +199,9 @@ struct IncidentPage<'a> {
     /// A silence has ended the incident, whose problem may persist.
     is_silenced: bool,
     /// The page of the thing that the incident is about.
-    subject: Link,
+    subject: Option<Link>,
+    /// For an ended incident of a cluster that is still down.
+    open_incident: Option<u64>,
     silence_url: Option<String>,
     facts: Vec<(&'static str, String)>,
     timeline: Vec<(String, Time)>,
@@ -224,6 +226,9 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let row = Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE));
     let cluster = response.cluster.map(Cluster::from);
     let cluster = cluster.as_ref();
+    let is_deleted =
+        incident.is_about_cluster() && context.state.fleet().get(&incident.subject).is_none();
+    let outage = cluster.and_then(|it| it.incident.as_ref()).map(|it| it.id);
     let mut headline = "Current state".to_owned();
     let mut details = Vec::new();
     if let Some(condition) = cluster.map(|it| condition(context, it)) {
@@ -245,7 +250,8 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
             && incident.topic != Topic::Outage,
         silence_url: can_silence
             .then(|| url("/console/cluster/silence", &[("id", &incident.subject)])),
-        subject: Link { text, url: incident.page.clone() },
+        subject: (!is_deleted).then(|| Link { text, url: incident.page.clone() }),
+        open_incident: if incident.is_open() { None } else { outage },
         facts: facts(&incident),
         timeline,
         deliveries: response.deliveries,

@@ -53,7 +53,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     };
     Ok(context.show(&LicensePage {
         frame: context.frame("License", muster(command)),
-        status_card: StatusCard::of_license(context, &license).with_worst(about_license),
+        status_card: StatusCard::of_license(context, &license, about_license),
         is_stored: license.state != LicenseState::None,
         facts: vec![
             ("State", license.state.name().to_lowercase()),

@@ -38,6 +38,7 @@ struct Row {
     error: String,
     warnings: Vec<String>,
     clusters: String,
+    is_declared: bool,
     scope: String,
     waiting: String,
     last_attempt: Time,
@@ -101,6 +102,7 @@ impl Row {
             error: sentence(error),
             warnings: status.warnings.iter().map(|it| sentence(it)).collect(),
             clusters: status.clusters.map_or_default(|it| count(it, "cluster")),
+            is_declared: status.declared,
             scope: scope(&receiver),
             waiting: number(
                 status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),

@@ -97,8 +97,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         ])),
     ];
     if let Some(license) = license.map(License::from) {
-        status_cards
-            .push(StatusCard::of_license(context, &license).with_worst(about(&[Topic::License])));
+        status_cards.push(StatusCard::of_license(context, &license, about(&[Topic::License])));
     }
 
     let silences =

@@ -54,6 +54,9 @@ pub(super) fn optional(name: &'static str) -> Column {
     Column { name, is_optional: true }
 }
 
+/// Whether a file of `muster apply` declares the entry.
+pub(super) const IN_FILES: Column = Column { name: "In files", is_optional: true };
+
 pub(super) struct Row {
     /// The first column.
     pub(super) name: String,
@@ -82,6 +85,11 @@ impl Row {
 impl Cell {
     pub(super) fn text(text: &str) -> Cell {
         Cell::Text(or_dash(text))
+    }
+
+    /// For the column [`IN_FILES`].
+    pub(super) fn in_files(is_declared: bool) -> Cell {
+        Cell::text(if is_declared { "Yes" } else { "No" })
     }
 
     fn is_long(&self) -> bool {

@@ -1,7 +1,7 @@
-//! The browser sessions of users at the built-in provider: their list, and their end.
+//! The browser sessions and the logins of users: their lists, and their end.
 
 use muster_proto::v1::provider_client::ProviderClient;
-use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
+use muster_proto::v1::{BrowserSession, ListSessionsRequest, Login, RevokeSessionsRequest};
 use muster_state::auth::user_name::UserName;
 use muster_state::rpcs::{self, Rpc};
 use tonic::Status;
@@ -13,8 +13,9 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::request_context::{RequestContext, own_page, url};
-use crate::console::text::{count, count_of};
+use crate::console::text::{Badge, Tone, count, count_of};
 
+const LOGINS: &str = "Logins at terminals and in the console";
 const END_ONE_PATH: &str = "/console/sessions/end";
 const END_ALL_PATH: &str = "/console/identity/end-sessions";
 
@@ -24,23 +25,30 @@ pub(in crate::console) async fn own(context: &RequestContext) -> Outcome {
         return Ok(context.show(&Sections::while_auth_is_off(frame)));
     };
     let title = "Your browser sessions";
-    let section = if UserName::is_user(principal) {
-        Section { title, ..section(context, principal.clone()).await? }
+    let sections = if UserName::is_user(principal) {
+        let [browsers, logins] = sections(context, principal.clone()).await?;
+        vec![Section { title, ..browsers }, logins]
     } else {
         let empty =
             format!("You are signed in with a token of {principal}, which has no sessions.");
-        Section { title, empty, ..Section::default() }
+        vec![Section { title, empty, ..Section::default() }]
     };
-    Ok(context.show(&Sections { frame, action: None, filters: &[], sections: vec![section] }))
+    Ok(context.show(&Sections { frame, action: None, filters: &[], sections }))
 }
 
-/// The sessions of a principal, or all that the visitor may see if it is empty.
-pub(super) async fn section(context: &RequestContext, mut user: String) -> Result<Section, Status> {
+/// The browser sessions and the logins of a principal. Without one, all browser sessions that the visitor may
+/// see, and the visitor's logins.
+pub(super) async fn sections(
+    context: &RequestContext,
+    mut user: String,
+) -> Result<[Section; 2], Status> {
     let sees_all =
         context.may(Rpc { access: rpcs::OTHERS_SESSIONS, ..rpcs::PROVIDER_LIST_SESSIONS });
     if !sees_all {
         if !user.is_empty() && context.principal.as_ref() != Some(&user) {
-            return Ok(Section::needs_role("Browser sessions", "clusterAdmin"));
+            return Ok(
+                ["Browser sessions", LOGINS].map(|it| Section::needs_role(it, "clusterAdmin"))
+            );
         }
         user.clear();
     }
@@ -53,7 +61,7 @@ pub(super) async fn section(context: &RequestContext, mut user: String) -> Resul
     listed.sessions.truncate(page_size());
 
     let page_url = |id: &str| context.url_with(context.request.path(), &[("after-session", id)]);
-    Ok(Section {
+    let browsers = Section {
         title: if sees_all { "Browser sessions" } else { "Your browser sessions" },
         columns: vec![
             column("User"),
@@ -70,11 +78,48 @@ pub(super) async fn section(context: &RequestContext, mut user: String) -> Resul
         first_step: "",
         summary: count_of(&listed.sessions, "session"),
         first_url: (!after.is_empty()).then(|| page_url("")),
-        next_url: listed.sessions.last().filter(|_| has_more).map(|session| page_url(&session.id)),
-    })
+        next_url: if has_more { listed.sessions.last().map(|it| page_url(&it.id)) } else { None },
+    };
+    let logins = Section {
+        title: LOGINS,
+        columns: vec![
+            column("User"),
+            column("Token"),
+            column("Started"),
+            optional("Ends"),
+            column("Action"),
+        ],
+        rows: listed.logins.iter().map(|login| login_row(context, login)).collect(),
+        empty: "No login was found. One starts with muster login, and with a sign-in here."
+            .to_owned(),
+        ..Section::default()
+    };
+    Ok([browsers, logins])
+}
+
+fn marked(text: &str, is_present: bool) -> Cell {
+    if is_present {
+        Cell::State(Badge::new(Tone::Info, "This one"), text.to_owned())
+    } else {
+        Cell::text(text)
+    }
+}
+
+fn login_row(context: &RequestContext, login: &Login) -> Row {
+    let parameters = [("user", login.user.as_str()), ("login", &login.id), ("next", context.url())];
+    Row {
+        name: login.user.clone(),
+        cells: vec![
+            marked(&login.id, login.current),
+            Cell::Time(context.relative(login.created_at)),
+            Cell::Time(context.relative(login.expires_at)),
+            Cell::Action("End the login", url(END_ONE_PATH, &parameters)),
+        ],
+    }
 }
 
 fn row(context: &RequestContext, session: &BrowserSession) -> Row {
+    let own = context.session.as_ref().map(|it| &it.record);
     let parameters =
         [("user", session.user.as_str()), ("id", &session.id), ("next", context.url())];
     Row {
@@ -82,7 +127,7 @@ fn row(context: &RequestContext, session: &BrowserSession) -> Row {
         cells: vec![
             Cell::text(&session.connector),
             Cell::text(&session.address),
-            Cell::text(&session.user_agent),
+            marked(&session.user_agent, own.is_some_and(|it| it.browser_session_id == session.id)),
             Cell::Time(context.relative(session.created_at)),
             Cell::Time(context.relative(session.expires_at)),
             Cell::Action("End the session", url(END_ONE_PATH, &parameters)),
@@ -110,14 +155,21 @@ fn tabs(context: &RequestContext) -> Vec<Tab> {
 pub(in crate::console) async fn end_one(context: &RequestContext) -> Outcome {
     let user = user(context);
     let email = address_of(&user)?;
-    let id = context.get("id");
+    let (id, effect) = match context.get("login") {
+        "" => (
+            context.get("id"),
+            "One browser is signed out, its refresh tokens are revoked, and its applications are \
+             notified. The other sessions stay. For a lost device, end all sessions of the user.",
+        ),
+        login => (
+            login,
+            "The terminal or console with this token must sign in again. The other logins stay.",
+        ),
+    };
     let command = muster("user session revoke").argument(id);
     Form::new(context, &format!("End a session of {email}"), command, back(context))
         .with_tabs(tabs(context))
-        .effect(
-            "One browser is signed out, its refresh tokens are revoked, and its applications are \
-             notified. The other sessions stay. For a lost device, end all sessions of the user.",
-        )
+        .effect(effect)
         .destructive()
         .run("End the session", async {
             let request = RevokeSessionsRequest { ids: vec![id.to_owned()], user: String::new() };

@@ -24,25 +24,25 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
         if stored.schedule.is_empty() { "The silence" } else { "Only this occurrence changes. It" };
 
     let command = command_for("silence update --for +1h", &stored);
-    let action = async {
-        let request = SetSilenceRequest {
-            name: name.to_owned(),
-            update: true,
-            clusters: own_clusters(&stored).to_vec(),
-            author: stored.author.clone(),
-            if_version: context.get("version").to_owned(),
-            length: Some(Length::Extension(entered_duration(context)?)),
-            ..SetSilenceRequest::default()
-        };
-        Ok(notice(context, &context.fleet().set_silence(request).await?.into_inner()))
-    };
+    let request = entered_duration(context).map(|duration| SetSilenceRequest {
+        name: name.to_owned(),
+        update: true,
+        clusters: own_clusters(&stored).to_vec(),
+        author: stored.author.clone(),
+        if_version: context.get("version").to_owned(),
+        length: Some(Length::Extension(duration)),
+        ..SetSilenceRequest::default()
+    });
+    let step = request.clone().map(Step::SetSilence);
+    let action =
+        async { Ok(notice(context, &context.fleet().set_silence(request?).await?.into_inner())) };
     let title = format!("Extend the silence {name}{}", by_author(&stored.author));
     let form = Form::new(context, &title, command, back(context))
         .effect(format!("{what} currently ends at {}.", Time::exact(stored.end).text()))
         .effect(format!("It covers: {}", covered_text(&stored)))
         .field(Field::hidden("version", &stored.version))
         .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
-    Box::pin(form.run("Extend", action)).await
+    Box::pin(form.planned(step).run("Extend", action)).await
 }
 
 fn command_for(words: &str, silence: &MaintenanceWindow) -> Command {

@@ -64,6 +64,7 @@ struct Row {
     name: String,
     author: String,
     is_maintenance: bool,
+    is_declared: bool,
     state: Badge,
     clusters: String,
     schedule: String,
@@ -194,6 +195,7 @@ impl Row {
             name: shown_name(silence).to_owned(),
             author: silence.author.clone(),
             is_maintenance: is_maintenance(silence),
+            is_declared: silence.declared,
             state: if silence.waiting { Badge::new(Tone::Idle, "Planned") } else { RUNNING },
             clusters: covered_text(silence),
             schedule: if silence.schedule.is_empty() {

@@ -153,7 +153,12 @@ impl StatusCard {
         }
     }
 
-    pub(super) fn of_license(context: &RequestContext, license: &License) -> StatusCard {
+    /// An incident ends some seconds after a renewal. Until then, the license itself counts.
+    pub(super) fn of_license<'a>(
+        context: &RequestContext,
+        license: &License,
+        incidents: impl Iterator<Item = &'a Incident>,
+    ) -> StatusCard {
         let left = license.expires.map_or(0, |time| context.seconds_until(time));
         let is_over_limit = license.max_clusters.is_some_and(|max| license.clusters > max);
         let valid = format!("Valid for {}", format_seconds(rounded_seconds(left.unsigned_abs())));
@@ -184,14 +189,20 @@ impl StatusCard {
             }
             None => "Activate a license before you register clusters.".to_owned(),
         };
-        StatusCard {
-            subject: "License",
-            url: "/console/license".to_owned(),
-            tone,
-            headline,
-            detail,
-            runbook: None,
-        }
+        let url = "/console/license".to_owned();
+        StatusCard { subject: "License", url, tone, headline, detail, runbook: None }
+            .with_worst(incidents.filter(|it| still_holds(&it.problem, license, left)))
+    }
+}
+
+/// Whether the problem of an incident is true of a license with this many seconds left.
+fn still_holds(problem: &str, license: &License, left: i64) -> bool {
+    match problem {
+        "LicenseExpired" => left <= 0,
+        "LicenseExpiring" => (1..=LICENSE_NOTICE_SECONDS).contains(&left),
+        "QuotaNear" => license.max_clusters.is_some(),
+        "ServerUnregistered" => license.unregistered,
+        _ => true,
     }
 }
 

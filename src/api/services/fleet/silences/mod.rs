@@ -56,6 +56,9 @@ impl FleetService {
             return Ok(Response::new(response));
         }
 
+        if is_dry_run {
+            call.origin.set_plain_read();
+        }
         let rehearsal = self.admission.dry_run(&call, &state, move |run| rehearse(run, &request));
         let Rehearsed { mut writes, response } = rehearsal.await?;
         // Without a record, the repetition could end a silence that has started since.

@@ -7,8 +7,6 @@ use muster_state::State;
 use muster_state::people::offboarding::files::{Meaning, ROLE_BINDINGS, policy_entry, policy_of};
 use muster_views::configuration::{Kind, Policy, RoleBinding};
 
-use crate::declarations;
-
 /// What the files have said before a section was corrected.
 #[derive(Default)]
 pub(super) struct Corrections {
@@ -77,7 +75,7 @@ pub(super) fn correct_role_bindings(
         ROLE_BINDINGS.to_owned(),
         holders.map(|(name, _)| name.clone()).collect(),
     )]);
-    let prefix = declarations::key::<RoleBinding>("");
+    let prefix = RoleBinding::declaration_key("");
     let declared = state.management().declared().iter().filter_map(|key| key.strip_prefix(&prefix));
     let mut with_roles =
         declared.filter(|name| state.management().offboardings().get(name).is_none());

@@ -109,16 +109,15 @@ pub(super) async fn export(
     check_names(names.iter())?;
     let identity = service.identity();
     let export = move |run: &mut DryRun<'_>| {
-        let sections = [
-            export_section::<Cluster>(run, &identity, &names)?,
-            export_section::<Policy>(run, &identity, &names)?,
-            export_section::<Receiver>(run, &identity, &names)?,
-            export_section::<Maintenance>(run, &identity, &names)?,
-            export_section::<RoleBinding>(run, &identity, &names)?,
-            export_section::<Connector>(run, &identity, &names)?,
-            export_section::<Client>(run, &identity, &names)?,
-        ];
-        Ok(ExportConfigurationResponse { sections: sections.into_iter().flatten().collect() })
+        let mut response = ExportConfigurationResponse::default();
+        export_section::<Cluster>(run, &identity, &names, &mut response)?;
+        export_section::<Policy>(run, &identity, &names, &mut response)?;
+        export_section::<Receiver>(run, &identity, &names, &mut response)?;
+        export_section::<Maintenance>(run, &identity, &names, &mut response)?;
+        export_section::<RoleBinding>(run, &identity, &names, &mut response)?;
+        export_section::<Connector>(run, &identity, &names, &mut response)?;
+        export_section::<Client>(run, &identity, &names, &mut response)?;
+        Ok(response)
     };
     service.admission.dry_run(&call, &state, export).await
 }
@@ -127,15 +126,16 @@ fn export_section<K: Section>(
     run: &DryRun<'_>,
     identity: &IdentityService,
     names: &[String],
-) -> Result<Option<ConfigurationSection>, Status> {
+    response: &mut ExportConfigurationResponse,
+) -> Result<(), Status> {
     let is_named = names.iter().any(|name| name == K::SECTION);
     if !is_named && !names.is_empty() {
-        return Ok(None);
+        return Ok(());
     }
     match run.check_access(K::READ) {
         Ok(()) => (),
         // Without auth, the server cannot have such entries.
-        Err(_) if !is_named && !run.before.auth().is_on() => return Ok(None),
+        Err(_) if !is_named && !run.before.auth().is_on() => return Ok(()),
         Err(denial) => return Err(CallError::Rejected(denial).into()),
     }
 
@@ -143,7 +143,10 @@ fn export_section<K: Section>(
     let own = all.iter().filter(|(_, stored)| K::is_declarable(stored));
     let entries: BTreeMap<_, _> = own.map(|(name, stored)| (name, K::exported(stored))).collect();
     let json = serde_json::to_string(&entries).map_err(|it| Status::internal(it.to_string()))?;
-    Ok(Some(ConfigurationSection { name: K::SECTION.to_owned(), json }))
+    response.sections.push(ConfigurationSection { name: K::SECTION.to_owned(), json });
+    let declared = entries.keys().filter(|name| K::is_declared(run.before, name));
+    response.declared.extend(declared.map(|name| K::declaration_key(name)));
+    Ok(())
 }
 
 fn check_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Status> {

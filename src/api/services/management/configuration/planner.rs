@@ -26,9 +26,9 @@ use super::section::{Context, Secrets, Section};
 use super::write;
 use crate::coverage::unknown_id;
 use crate::dry_run::DryRun;
+use crate::guards;
 use crate::plan_warnings::{about_request, all_gaps};
 use crate::services::identity::IdentityService;
-use crate::{declarations, guards};
 
 /// The kind of the change that confirms the policies after a restore.
 const RESTORED: &str = "restored";
@@ -166,12 +166,12 @@ impl<'a, 'run> Planner<'a, 'run> {
             changed.contains(name)
                 || (!skipped.contains(name) && stored.get(*name).is_some_and(K::is_declarable))
         };
-        let keys = entries.keys().filter(is_owned).map(|name| declarations::key::<K>(name));
+        let keys = entries.keys().filter(is_owned).map(|name| K::declaration_key(name));
         command.declared.extend(keys.filter(|key| !known.contains(key)));
         plan.declares_entries |= !command.declared.is_empty();
 
         if self.files.prune {
-            let prefix = declarations::key::<K>("");
+            let prefix = K::declaration_key("");
             let is_dropped = |key: &&String| {
                 key.strip_prefix(&prefix).is_some_and(|it| !entries.contains_key(it))
             };

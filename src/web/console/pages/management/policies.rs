@@ -1,5 +1,6 @@
 //! The access policies, and how far their clusters have applied them.
 
+use muster_views::configuration::in_files_text;
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{AccessPolicy, ClusterSample, ListPoliciesRequest, PolicyStatus};
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::console::command::muster;
 use crate::console::inputs::clusters::clusters_text;
-use crate::console::pages::section::{Cell, Filter, Section, column, optional};
+use crate::console::pages::section::{Cell, Filter, IN_FILES, Section, column, optional};
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, sentence};
@@ -70,6 +71,7 @@ fn policies_section(context: &RequestContext, statuses: &[PolicyStatus]) -> Sect
             optional("Selector"),
             optional("Granted to"),
             optional("Roles"),
+            IN_FILES,
             column("Action"),
         ],
         empty: "A policy gives users and groups roles in all managed clusters with certain \
@@ -102,6 +104,7 @@ fn cells(name: &str, status: &PolicyStatus) -> Vec<Cell> {
         Cell::Text(clusters_text(&policy.selector)),
         Cell::Text(principals),
         Cell::Text(roles),
+        Cell::in_files(policy.declared),
         Cell::Action("Details", policy_url(name)),
     ]
 }
@@ -162,6 +165,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let remove = url("/console/policies/remove", &[("name", name)]);
     page.offer(rpcs::MANAGEMENT_REMOVE_POLICY, Style::Danger, "Remove", &remove);
     page.facts = facts(policy_facts(&policy).into_iter().chain([
+        ("in files", in_files_text(policy.declared).to_owned()),
         ("selects", sample_text(status.clusters.as_ref())),
         ("changed", Time::exact(status.updated_at).text().to_owned()),
         ("changed by", status.updated_by.clone()),

@@ -125,7 +125,7 @@ pub(super) async fn person_page<'a>(
         let principals = user.access.iter().map(|it| it.principal.clone()).collect();
         page.sections.push(review::section(context, principals, None).await?);
     }
-    page.sections.push(sessions::section(context, principal.to_owned()).await?);
+    page.sections.extend(sessions::sections(context, principal.to_owned()).await?);
     page.sections.push(accounts(context, &user.accounts));
     Ok(page)
 }
