@@ -102,7 +102,8 @@ impl List {
         sessions.sort_by_key(|it| (it.user.clone(), it.created_at.map(|time| time.seconds)));
         let names = sessions.iter().map(|session| session.id.clone()).collect();
         let table = sessions_table(&sessions, now.as_ref());
-        let text = table.text_or("no browser sessions")
+        let none = if logins.is_empty() { "no sessions" } else { "no browser sessions" };
+        let text = table.text_or(none)
             + &logins_table(&logins, now.as_ref())
                 .section("\nLogins at terminals and in the console:");
         let json = output::to_json(SessionsJson {

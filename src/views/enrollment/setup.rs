@@ -297,13 +297,13 @@ fn pachd_patch() -> String {
     )
 }
 
-/// With a certificate of the proxy, the chart may set the same variable. So the patch keeps its value, and
-/// mounts the CA over that file.
+/// The chart may set `NODE_EXTRA_CA_CERTS`, and the next upgrade would then conflict with a patch of it.
 fn console_patch() -> String {
-    const FILE: &str = "/pach-tls/certs/root.crt";
     let fields = format!(
-        "env: [{{name: NODE_EXTRA_CA_CERTS, value: {FILE}}}]\n        \
-         volumeMounts: [{{name: muster-ca, mountPath: {FILE}, subPath: {CA}, readOnly: true}}]"
+        "env:
+        - {{name: NODE_OPTIONS, value: --use-openssl-ca}}
+        - {{name: SSL_CERT_FILE, value: /muster-ca/{CA}}}
+        volumeMounts: [{{name: muster-ca, mountPath: /muster-ca, readOnly: true}}]"
     );
     ca_patch("console", &fields)
 }

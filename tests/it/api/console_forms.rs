@@ -196,3 +196,30 @@ async fn a_repeated_sign_in_keeps_the_session_and_continues() {
     let stranger = Visitor { cookie: "other=1".to_owned(), ..visitor };
     stranger.post("/sign-in", &format!("token={ROOT_TOKEN}")).text(403);
 }
+
+#[tokio::test]
+async fn previews_say_what_starts_at_once_and_which_tokens_end() {
+    let server = Server::start(&[]);
+    activate_auth(&server.replicas.client(0)).await;
+    let call = |rpc: &str, request: Value| server.ok(rpc, ROOT_TOKEN, &request.to_string());
+    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    let root = Visitor::sign_in(&server, ROOT_TOKEN);
+
+    for (schedule, starts_at_once) in [("0+*+*+*+*", true), ("0+0+29+2+*", false)] {
+        let form = format!(
+            "name=m&selector=tier%21%3Dx&days=SAT&time=02:00&zone=UTC&seconds=3599&schedule={schedule}"
+        );
+        let page = root.post("/maintenance/schedule", &form).text(200);
+        assert_eq!(page.contains("It starts at once"), starts_at_once, "{page}");
+    }
+
+    let create =
+        || call("muster.v1.Management/CreateEnrollmentToken", json!({"token": {"cluster": "a"}}));
+    let token = create()["token"].clone();
+    let repeated = create();
+    assert_eq!((&repeated["existing"]["id"], &repeated["earlierTokens"][0]), (&json!("a"), &token));
+    assert!(root.get("/cluster/delete?id=a").text(200).contains(token["id"].as_str().unwrap()));
+    root.submit("/cluster/delete?id=a", "confirmation=a");
+    let remaining = call("muster.v1.Management/ListEnrollmentTokens", json!({}));
+    assert!(remaining["tokens"][0].is_null(), "{remaining}");
+}

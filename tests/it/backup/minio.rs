@@ -73,8 +73,10 @@ async fn a_bucket_at_its_quota_is_full_until_the_quota_is_raised() {
     register_cluster(&replicas).await;
     wait::until("a failure", || replicas.metric(0, FAILURES).filter(|count| *count > 0));
 
-    let refused = Cli::connected(&replicas.pachd_address(0)).run(&["backup", "create"]);
-    assert!(refused.code == 1 && refused.err.contains("is full"), "{refused:?}");
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    wait::until("the cause", || {
+        cli.run(&["cluster", "events"]).out.contains("the destination is full").then_some(())
+    });
     minio.set_quota(0);
     wait::until("a backup", || logged(&replicas, WRITTEN).pop());
 }

@@ -17,9 +17,11 @@ async fn a_direct_grant_and_its_removal_appear_with_their_times() {
     });
     for roles in [&["repoWriter"][..], &[]] {
         pachd.set_roles("salaries", "user:alan@x.example", roles);
-        let history = admin.run("access list --project salaries --since 1d --refresh");
+        let history = admin.run("access list --project salaries --since 1d --refresh -o csv");
         assert!(history.out.contains("alan"), "{history:?}");
-        assert!(history.out.lines().all(|line| line.len() <= 140), "{}", history.out);
+        let table = admin.run("access list --project salaries --since 1d --members").out;
+        assert!(table.contains("On project salaries in a:\n"), "{table}");
+        assert!(table.lines().all(|line| line.len() <= 140), "{table}");
     }
     assert!(!admin.ok("access list --project salaries").contains("alan"));
 

@@ -72,11 +72,10 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         Also revoked:          user:KILGORE@kilgore.trout
         clusters:              1 confirmed, 1 pending, 1 unreachable, 1 unmanaged
 
-        CLUSTER  STATE        CONFIRMED AT          REASON
-        stopped  pending      -                     -
-        broken   unreachable  -                     pachd does not accept the agent as its administrator
-        plain    unmanaged    -                     -
-        up       confirmed    0000-00-00T00:00:00Z  -
+        CLUSTER  STATE        REASON
+        stopped  pending      -
+        broken   unreachable  pachd does not accept the agent as its administrator
+        plain    unmanaged    -
 
         Muster knows of no remaining role or robot token.
         Clusters do not record who has created a robot token or a pipeline. Check those with muster access list.
@@ -95,11 +94,8 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         Also revoked:          user:KILGORE@kilgore.trout
         clusters:              3 confirmed, 0 pending, 0 unreachable, 1 unmanaged
 
-        CLUSTER  STATE      CONFIRMED AT          REASON
-        plain    unmanaged  -                     -
-        broken   confirmed  0000-00-00T00:00:00Z  -
-        stopped  confirmed  0000-00-00T00:00:00Z  -
-        up       confirmed  0000-00-00T00:00:00Z  -
+        CLUSTER  STATE      REASON
+        plain    unmanaged  -
 
         Muster knows of no remaining role or robot token.
         Clusters do not record who has created a robot token or a pipeline. Check those with muster access list.

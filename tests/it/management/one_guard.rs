@@ -13,7 +13,7 @@ use crate::api::console_forms::Visitor;
 use crate::api::json_client::Server;
 use crate::support::auth::{ROOT_TOKEN, use_token};
 use crate::support::cli::Cli;
-use crate::support::mock_oidc_provider::MockOidcProvider;
+use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
 use crate::support::ports;
 use crate::support::provider::{MOCK_EMAIL, authorization_query, create_connector, sign_in};
 use crate::support::test_pachd::TestPachd;
@@ -86,10 +86,7 @@ const MISTYPED_DOMAIN: Danger = Danger {
     sentence: "No person can administer Muster any more",
     section: "connectors",
     name: "test",
-    edit: |entry| {
-        entry["config"] =
-            json!({"username": "a", "password": "b", "allowedEmailDomains": ["kilgore.trot"]});
-    },
+    edit: |entry| entry["config"]["allowedEmailDomains"] = json!(["kilgore.trot"]),
     step: connector_update,
     writers: CONNECTOR_UPDATES,
 };
@@ -98,10 +95,7 @@ const FAILING_CONNECTOR: Danger = Danger {
     sentence: "The connector company works now, but would fail",
     section: "connectors",
     name: "company",
-    edit: |entry| {
-        entry["config"]["issuer"] = json!("http://127.0.0.1:1");
-        entry["config"]["clientSecret"] = json!("secret");
-    },
+    edit: |entry| entry["config"]["issuer"] = json!("http://127.0.0.1:1"),
     step: connector_update,
     writers: CONNECTOR_UPDATES,
 };
@@ -168,7 +162,8 @@ impl Installation {
         let pachd = TestPachd::start(11).await;
         admin.ok(&format!("cluster create a --cluster {} --yes", pachd.address));
         let issuer = MockOidcProvider::start().issuer;
-        let config = json!({"issuer": issuer, "clientID": "muster", "clientSecret": "secret"});
+        let (id, secret) = CLIENT_CREDENTIALS;
+        let config = json!({"issuer": issuer, "clientID": id, "clientSecret": secret});
         create_connector(&admin.replicas.client(0), "company", "oidc", &config.to_string()).await;
 
         let Administrator { replicas, cli } = admin;
@@ -191,10 +186,15 @@ impl Installation {
         let mut files: Value = serde_json::from_str(&exported).unwrap();
         let mut entry = files[danger.section][danger.name].take();
         (danger.edit)(&mut entry);
-        files[danger.section][danger.name] = entry.clone();
+        let with_secret = |secret: &str| -> Value {
+            serde_json::from_str(&entry.to_string().replace(r#""stored""#, secret)).unwrap()
+        };
+        files[danger.section][danger.name] = with_secret(r#"{"file": "secret"}"#);
         files[danger.section].as_object_mut().unwrap().retain(|_, entry| !entry.is_null());
         fs::write(self.cli.home().join("all.json"), files.to_string()).unwrap();
+        fs::write(self.cli.home().join("secret"), "secret").unwrap();
 
+        let mut entry = with_secret(r#""secret""#);
         entry["id"] = json!(danger.name);
         fs::write(self.cli.home().join("entry.json"), entry.to_string()).unwrap();
         entry

@@ -1,13 +1,42 @@
 //! What a user without any role at Muster sees of the clusters.
 
 use super::administrator::Administrator;
+use crate::api::console_forms::Visitor;
+use crate::api::json_client::Server;
 use crate::support::auth::{ROOT_TOKEN, restore, token_info, use_token};
 use crate::support::client::Client;
+use crate::support::ports;
 
 pub(super) async fn user_token(client: &Client, email: &str) -> String {
     let token = format!("token-of-{email}");
     restore(client, token_info(&format!("user:{email}"), &token, None)).await.unwrap();
     token
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_sees_and_ends_only_their_own_logins() {
+    let port = ports::free();
+    let admin = Administrator::with_flags(&[&format!("--login-listen=127.0.0.1:{port}")]).await;
+    let client = admin.replicas.client(0);
+    let own = user_token(&client, "ann@x.example").await;
+    restore(&client, token_info("user:Ann@x.example", "of-a-laptop", None)).await.unwrap();
+    user_token(&client, "bob@x.example").await;
+    let of_bob = admin.json("user session list --user bob@x.example")["logins"][0]["id"].clone();
+
+    use_token(&admin.cli, &own);
+    let logins = admin.json("user session list")["logins"].clone();
+    assert_eq!([&logins[0]["current"], &logins[1]["current"]], [false, true], "{logins}");
+    assert!(logins[2].is_null(), "{logins}");
+    let [laptop, of_bob] = [&logins[0]["id"], &of_bob].map(|id| id.as_str().unwrap());
+    admin.fails(&format!("user session revoke {of_bob}"), 1, "no session matches");
+
+    let server = Server { replicas: admin.replicas, port };
+    let visitor = Visitor::sign_in(&server, &own);
+    let page = visitor.get("/sessions").text(200);
+    assert!(page.contains(laptop) && page.matches("This one").count() == 1, "{page}");
+    visitor.submit(&format!("/sessions/end?user=ann@x.example&login={laptop}"), "");
+    let status = |token| server.call("auth_v2.API/WhoAmI", token, "{}").status;
+    assert_eq!(["of-a-laptop", &own, "token-of-bob@x.example"].map(status), [401, 200, 200]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -191,17 +191,17 @@ impl StatusCard {
         };
         let url = "/console/license".to_owned();
         StatusCard { subject: "License", url, tone, headline, detail, runbook: None }
-            .with_worst(incidents.filter(|it| still_holds(&it.problem, license, left)))
+            .with_worst(incidents.filter(|it| still_holds(&it.alert, license, left)))
     }
 }
 
-/// Whether the problem of an incident is true of a license with this many seconds left.
-fn still_holds(problem: &str, license: &License, left: i64) -> bool {
-    match problem {
-        "LicenseExpired" => left <= 0,
-        "LicenseExpiring" => (1..=LICENSE_NOTICE_SECONDS).contains(&left),
-        "QuotaNear" => license.max_clusters.is_some(),
-        "ServerUnregistered" => license.unregistered,
+/// Whether an incident with this alert is true of a license with this many seconds left.
+fn still_holds(alert: &str, license: &License, left: i64) -> bool {
+    match alert {
+        "MusterLicenseExpired" => left <= 0,
+        "MusterLicenseExpiring" => (1..=LICENSE_NOTICE_SECONDS).contains(&left),
+        "MusterQuotaNear" => license.max_clusters.is_some(),
+        "MusterUnregistered" => license.unregistered,
         _ => true,
     }
 }
@@ -224,4 +224,23 @@ pub(super) fn worst_open<'a>(
 ) -> Option<&'a Incident> {
     let open = incidents.filter(|incident| incident.is_open() && !incident.works_again);
     open.min_by_key(|incident| std::cmp::Reverse(&incident.severity))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_outweighs_the_incidents_of_the_earlier_license() {
+        let state = LicenseState::Active;
+        let license =
+            License { state, expires: None, clusters: 1, max_clusters: None, unregistered: false };
+        let holding = |left| {
+            ["MusterLicenseExpired", "MusterLicenseExpiring"]
+                .map(|it| still_holds(it, &license, left))
+        };
+        assert_eq!(holding(-1), [true, false]);
+        assert_eq!(holding(DAY_SECONDS), [false, true]);
+        assert_eq!(holding(365 * DAY_SECONDS), [false, false]);
+    }
 }
