@@ -6,7 +6,7 @@ use std::fmt;
 
 use muster_actors::context::ServerContext;
 use muster_identity::connectors::job::JOB_DOMAIN;
-use muster_log::Account;
+use muster_log::{Account, Connector};
 use muster_proto::v1::{CountConnectorUsersResponse, Effect, EffectKind};
 use muster_state::State;
 use muster_state::auth::bindings::Resource;
@@ -58,7 +58,8 @@ pub(crate) fn needed_clients(state: &State) -> BTreeMap<&str, Logins> {
 pub(crate) fn effects(server: &ServerContext, run: &DryRun<'_>) -> Vec<Effect> {
     let (before, after) = (run.before, &run.after);
     let mut effects = broken_clients(before, after);
-    for id in deleted_connectors(before, after) {
+    let closed = before.identity().connectors().iter().filter(|it| admits_nobody(server, run, it));
+    for id in deleted_connectors(before, after).chain(closed.map(|it| it.id.as_str())) {
         let accounts = run.search.scan(before.accounts().accounts_at(id));
         let leaving = accounts.filter(|account| !before.people().has_other_account(account));
         let principals: Vec<String> = leaving.filter_map(user_of).take(USERS_MAX).collect();
@@ -71,6 +72,23 @@ pub(crate) fn effects(server: &ServerContext, run: &DryRun<'_>) -> Vec<Effect> {
         effect.needs_consent = true;
     }
     effects
+}
+
+/// Whether the new restrictions of a connector deny all of its users, as after a typing error in a domain.
+/// Denying only some is their purpose.
+fn admits_nobody(server: &ServerContext, run: &DryRun<'_>, stored: &Connector) -> bool {
+    let changed = run.after.identity().connectors().get(&stored.id).filter(|new| *new != stored);
+    let Some(new) = changed.and_then(|record| server.open_connector(record)) else { return false };
+    let Some(old) = server.open_connector(stored) else { return false };
+
+    let [admitted_before, admitted_after] = [&old, &new].map(|connector| {
+        run.search.scan(run.before.accounts().accounts_at(&stored.id)).any(|account| {
+            current_address(account).is_some_and(|address| {
+                connector.groups_after_change(&old, &address.email, &account.groups).is_some()
+            })
+        })
+    });
+    admitted_before && !admitted_after
 }
 
 /// The accounts with which somebody can sign in as an administrator.

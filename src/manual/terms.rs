@@ -32,7 +32,7 @@ const SYNONYMS: [&[&str]; 16] = [
 ];
 
 /// Words that mean something else together.
-const PHRASES: [(&str, &str); 12] = [
+const PHRASES: [(&str, &str); 15] = [
     ("n't", " not"),
     ("n’t", " not"),
     ("stopped working", "fails"),
@@ -44,7 +44,10 @@ const PHRASES: [(&str, &str); 12] = [
     ("sign-in", "login"),
     ("signing in", "login"),
     ("out of space", "disk full"),
+    ("out of memory", "crash"),
     ("ran out", "expired"),
+    ("run out", "expired"),
+    ("runs out", "expires"),
 ];
 
 struct Terms {

@@ -5,7 +5,8 @@
 use muster_log::command::Kind;
 use muster_log::{
     CarriedOver, ChangeOffboarding, FleetEventKind, Internal, LockUser, Offboarding,
-    RevokeEnrollmentToken, RevokeToken, RotateRootToken, UserLock, WithdrawRoles, WithheldRoles,
+    ReleaseFromLock, RevokeEnrollmentToken, RevokeToken, RotateRootToken, UserLock, WithdrawRoles,
+    WithheldRoles,
 };
 use muster_types::sync_report::within;
 
@@ -78,10 +79,29 @@ impl State {
             }));
         }
 
+        // An address without roles passes to its next owner without an offboarding.
+        for lock in newer.management.locks().active() {
+            if self.has_earlier_owner(lock, newer) && !ended.released.contains(&lock.user) {
+                let release = ReleaseFromLock { user: lock.user.clone(), account: String::new() };
+                ended.handovers.push(release.into());
+            }
+        }
+
         // A lock of an address that has a new owner is that owner's, so the handovers come first.
         let mut handed_over = self.clone();
         handed_over.execute_all(&ended.handovers);
         handed_over.compare_with(newer, ended)
+    }
+
+    /// Whether the address of a lock in `newer` belongs to somebody else here.
+    fn has_earlier_owner(&self, lock: &UserLock, newer: &State) -> bool {
+        let email = UserName::without_prefix(&lock.user);
+        let [holders, later_holders] = [self, newer].map(|state| {
+            let holders = state.accounts().holders_of(email);
+            Vec::from_iter(holders.iter().map(|it| AccountRef::of_row(it.account).to_id()))
+        });
+        let is_gone = |id| !later_holders.contains(id) && !lock.accounts.contains(id);
+        !holders.is_empty() && !later_holders.is_empty() && holders.iter().all(is_gone)
     }
 
     fn compare_with(&self, newer: &State, ended: EndedAccess) -> EndedAccess {
@@ -115,6 +135,14 @@ impl State {
             lock.is_unlocked && own.is_none_or(|own| own.locked() < lock.locked())
         };
         let sign_outs = newer.management.locks().iter_after("").filter(is_lost_sign_out);
+        let mut signed_out: Vec<String> = sign_outs.map(|lock| lock.user.clone()).collect();
+        // After a rollback, a lock reaches only the addresses that this state knows.
+        let names = locks.iter().flat_map(|lock| lock.spellings.iter().chain([&lock.user]));
+        let unknown = names.filter(|name| {
+            let email = UserName::without_prefix(name);
+            !self.accounts().is_held(email) && newer.accounts().is_held(email)
+        });
+        signed_out.extend(unknown.cloned());
         let is_undone = |own: &&Offboarding| {
             own.begun() <= newer.time && newer.management.offboardings().get(&own.user).is_none()
         };
@@ -129,7 +157,7 @@ impl State {
         EndedAccess {
             lock_names: locks.iter().map(|lock| self.name_for_lock(lock)).collect(),
             locks,
-            signed_out: sign_outs.map(|lock| lock.user.clone()).collect(),
+            signed_out,
             undone_offboardings: self
                 .management
                 .offboardings()

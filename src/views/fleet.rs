@@ -68,12 +68,12 @@ pub fn source_name(source: IntervalSource) -> &'static str {
 /// What became of an event. Only its incident knows whether a receiver has got it.
 pub fn event_outcome(event: &FleetEvent) -> String {
     let FleetEvent { severity, suppressed, incident, .. } = event;
-    if !severity.is_empty() {
-        return if *incident > 0 {
-            format!("{severity} incident {incident}")
-        } else {
-            severity.clone()
-        };
+    match (severity.as_str(), incident) {
+        ("", _) => (),
+        (_, 0) => return severity.clone(),
+        // That is the severity of a recovery, not of its incident.
+        ("info", _) => return format!("incident {incident}"),
+        _ => return format!("{severity} incident {incident}"),
     }
     match suppressed.as_str() {
         "" => String::new(),

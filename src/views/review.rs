@@ -3,6 +3,7 @@
 use muster_proto::v1::{AccessGap, AccessGapKind, AccessRow, ListAccessResponse};
 use muster_system::saturating_cast;
 use muster_text::csv;
+use prost_types::Timestamp;
 
 use crate::fleet::rfc3339;
 
@@ -90,7 +91,7 @@ pub fn history_text(first: &ListAccessResponse) -> Option<String> {
          Direct grants are seen within five minutes, and a second later for each repo beyond 200.\n\
          New members, and anything during an outage of Muster or with an agent before 0.14.0, can be an hour late.\n\
          A shorter role may be missing.",
-        rfc3339(Some(start))
+        rfc3339(Some(Timestamp { seconds: start.seconds + i64::from(start.nanos > 0), nanos: 0 }))
     ))
 }
 

@@ -156,10 +156,12 @@ impl<'a> DirectoryScan<'a> {
     ) -> Result<Answers, ConnectorError> {
         let known: Vec<_> = accounts.iter().copied().map(unstored_dns::known_account).collect();
         let directory_status = self.state.directory_view().directory_status(self.id);
+        let mut found = self.look_up(&known, scope).await?;
+        spare_those_without_dn(accounts, &known, &mut found);
         let mut accounts = accounts.iter();
 
         let mut answers = Answers::default();
-        for AccountStatuses { server, accounts: statuses } in self.look_up(&known, scope).await? {
+        for AccountStatuses { server, accounts: statuses } in found {
             let lag_guard = LagGuard::new(directory_status.clone(), &server, self.now);
             for ((status, entry), account) in statuses.into_iter().zip(accounts.by_ref()) {
                 self.add_entry(&mut answers, account, &status, &entry, &lag_guard);
@@ -348,6 +350,48 @@ impl<'a> DirectoryScan<'a> {
     }
 }
 
+/// An account gets its DN from its first poll. Until then, nothing tells whether it belongs to a directory that is
+/// down behind a proxy, so it is unknown while any is.
+fn spare_those_without_dn(
+    accounts: &[&Account],
+    known: &[KnownAccount],
+    found: &mut [AccountStatuses],
+) {
+    let outage = found.iter().flat_map(|it| &it.accounts).find_map(|(status, _)| match status {
+        AccountStatus::Unknown(error @ ConnectorError::Unavailable(_)) => Some(error.clone()),
+        _ => None,
+    });
+    let Some(outage) = outage else { return };
+    let statuses = found.iter_mut().flat_map(|it| &mut it.accounts);
+    for ((status, _), (account, known)) in statuses.zip(accounts.iter().zip(known)) {
+        let is_missing = *status == AccountStatus::Absent(Absence::NotFound);
+        if is_missing && known.dn.is_empty() && !is_absent(account) {
+            *status = AccountStatus::Unknown(outage.clone());
+        }
+    }
+}
+
 fn is_loss_of_groups(finding: &Finding) -> bool {
     ends_access(finding) && matches!(finding.absence(), Absence::None | Absence::NoAllowedGroup)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_account_without_a_dn_is_unknown_only_during_an_outage() {
+        let gone = AccountStatus::Absent(Absence::NotFound);
+        let down = AccountStatus::Unknown(ConnectorError::Unavailable("down"));
+        let placed = Account { entry_dn: "uid=a".to_owned(), ..Account::default() };
+        let accounts = [&placed, &placed, &Account::default()];
+        for first in [&gone, &down] {
+            let statuses = [first, &gone, &gone].map(|it| (it.clone(), EntryFacts::default()));
+            let server = DirectoryServer::default();
+            let mut found = [AccountStatuses { server, accounts: statuses.into() }];
+            spare_those_without_dn(&accounts, &accounts.map(KnownAccount::of), &mut found);
+            let judged: Vec<_> = found[0].accounts.iter().map(|it| &it.0).collect();
+            assert_eq!(judged, [first, &gone, first]);
+        }
+    }
 }

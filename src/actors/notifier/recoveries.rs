@@ -70,10 +70,11 @@ impl Recoveries {
         let absence = self.absences.ended(open_absences(state), now, alert_delay);
         let is_restored = self.restores.has_begun(is_quarantined);
 
-        // Nobody reports the outage of a single replica, unless it is what remains of a larger group.
+        // A single replica has no alert to resolve, unless it is what remains of a larger group.
         let had_peers = is_quarantined || state.monitoring().members().len() > 1;
         let receivers = state.receivers().iter();
-        if had_peers && let Some(outage_start) = outage {
+        if let Some(outage_start) = outage {
+            let receivers = receivers.filter(|it| had_peers || is_read_by_people(it));
             return Some(Recovery { outage_start, receivers: receivers.map(|it| it.id).collect() });
         }
 
@@ -151,6 +152,11 @@ impl RestoreWatch {
         self.was_quarantined = is_quarantined;
         has_begun
     }
+}
+
+fn is_read_by_people(receiver: &ReceiverRecord) -> bool {
+    let kinds = [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email];
+    receiver.settings.as_ref().is_some_and(|settings| kinds.contains(&settings.kind()))
 }
 
 /// A pager and an Alertmanager ignore the resolution of an alert that is not open.

@@ -1,6 +1,7 @@
 //! `muster access …`: who has which role where.
 
 mod own;
+mod past;
 pub(crate) mod review;
 mod tokens;
 pub(crate) mod withdrawal;

@@ -10,13 +10,14 @@ use muster_proto::v1::{
 };
 use muster_text::escape::escape_line;
 use muster_views::review::{
-    MUSTER, csv_line, csv_start, gap_name, history_text, incomplete_text, is_complete, source_text,
+    csv_line, csv_start, gap_name, history_text, incomplete_text, is_complete, source_text,
     token_expiry,
 };
 use prost_types::Timestamp;
 use serde::Serialize;
 use tonic::Status;
 
+use super::past;
 use crate::arguments::listing::Headers;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
@@ -197,7 +198,7 @@ fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
         return "no cluster matches\n".to_owned();
     }
     let mut text = if rows.iter().any(|row| row.held_from.is_some()) {
-        past_tables(rows)
+        past::tables(rows)
     } else {
         table(rows, first.time.as_ref()).without_empty_columns().text_or("no role matches")
     };
@@ -215,42 +216,6 @@ fn table_text(rows: &[AccessRow], first: &ListAccessResponse) -> String {
         text.extend(["\n", &age, "\n"]);
     }
     text
-}
-
-/// One table for each resource, because the two times leave no room for its name in each row.
-fn past_tables(rows: &[AccessRow]) -> String {
-    let mut resources = BTreeMap::<_, Vec<&AccessRow>>::new();
-    for row in rows {
-        resources.entry((&row.cluster, &row.resource)).or_default().push(row);
-    }
-    let sections = resources.into_iter().map(|((cluster, resource), rows)| {
-        let listed: BTreeSet<&str> = rows.iter().map(|row| row.principal.as_str()).collect();
-        let reason = |row: &AccessRow| match row.through.as_str() {
-            "" => source_text(row),
-            group if listed.contains(group) => group.to_owned(),
-            group => format!("{group}, {}", source_text(row)),
-        };
-        let table = Table::of(rows.iter().copied())
-            .column("PRINCIPAL", |it| &it.principal)
-            .column("ROLE", |it| &it.role)
-            .column("GIVEN BY", reason)
-            .column("FROM", |it| whole_seconds(it.held_from.as_ref()))
-            .column("UNTIL", until_text);
-        format!("{}:\n{}", escape_line(&place_text(cluster, resource)), table.text())
-    });
-    sections.collect::<Vec<_>>().join("\n")
-}
-
-fn place_text(cluster: &str, resource: &str) -> String {
-    match (cluster, resource) {
-        (MUSTER, _) => "At Muster".to_owned(),
-        (_, "cluster") => format!("In the whole cluster {cluster}"),
-        _ => format!("On {resource} in {cluster}"),
-    }
-}
-
-fn until_text(row: &AccessRow) -> String {
-    row.held_until.map_or("now".to_owned(), |end| whole_seconds(Some(&end)))
 }
 
 /// None if no cluster has reported.
@@ -279,7 +244,7 @@ fn table<'a>(rows: &'a [AccessRow], now: Option<&Timestamp>) -> Table<&'a Access
         .column("THROUGH", |it| &it.through)
         .column("GIVEN BY", source_text)
         .optional("FROM", |it| is_past.then(|| whole_seconds(it.held_from.as_ref())))
-        .optional("UNTIL", |it| is_past.then(|| until_text(it)))
+        .optional("UNTIL", |it| is_past.then(|| past::until_text(it.held_until)))
         .optional("LAST LOGIN", |it| (!is_past).then(|| ago(it.last_login_at.as_ref(), now)))
         .optional("STATE", state)
         .column("FINDINGS", |it| it.findings.join(", "))

@@ -53,7 +53,7 @@ pub(crate) async fn create(server: &Server, document: &DocumentArgs) -> Result<(
 pub(crate) struct Update {
     #[command(flatten)]
     document: DocumentArgs,
-    /// Accept a connector that fails its check although the stored one works, or that locks out the last administrator.
+    /// Accept a connector that fails its check although the stored one works, or that locks out all its users or the last administrator.
     #[arg(long)]
     force: bool,
 }
@@ -105,6 +105,7 @@ pub(crate) async fn get(server: &Server, id: String, shown: Shown) -> Result<(),
     let found =
         response.map_err(|status| failure_without_code(&status))?.connector.unwrap_or_default();
     let config = config_of(&found)?;
+    declared::print_note::<Connector>(server, Some(&found.id)).await;
     print_document(
         shown,
         &PrintedConnector {
@@ -171,7 +172,7 @@ pub(crate) async fn list(server: &Server, style: ListStyle) -> Result<(), Failur
     {
         output::write_stderr_line(&format!("{}{}", state.id, state_text(state)));
     }
-    declared::print_note::<Connector>(server).await;
+    declared::print_note::<Connector>(server, None).await;
     Ok(())
 }
 

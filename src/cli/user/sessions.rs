@@ -260,9 +260,7 @@ impl Revoke {
             );
         }
         if !is_for_user {
-            output::write_stderr_line(
-                "other logins stay valid, such as those of terminals: --user revokes all",
-            );
+            output::write_stderr_line("other sessions and logins stay valid: --user revokes all");
         }
         if response.tokens > 0 {
             output::write_stderr_line(&format!(

@@ -53,13 +53,20 @@ impl PeopleHandler<'_> {
         let previous =
             stored.and_then(current_address).filter(|it| it.is_verified && !it.is_passed_on);
         let previous = previous.filter(|it| has_given_up(&account, &it.email)).cloned();
+        let connector = AccountRef::of_row(&account).connector.to_owned();
         self.identity.sign_ins.accounts.set(account);
 
         let Some(previous) = previous.filter(|_| self.entry.has(Feature::RoleWithdrawals)) else {
             return;
         };
         let holders = self.accounts().holders_of(&previous.email);
-        if holders.iter().all(|holder| has_given_up(holder.account, &previous.email)) {
+        // After a change of the provider, the person's earlier account keeps the address, but is not used.
+        let is_replaced = |holder: &Holder<'_>| {
+            self.entry.has(Feature::IdSources)
+                && AccountRef::of_row(holder.account).connector == connector
+                && holder.address.seen() <= previous.seen()
+        };
+        if holders.iter().all(|it| has_given_up(it.account, &previous.email) || is_replaced(it)) {
             let name = UserName::of_address(&previous.email).into_principal();
             self.auth.tokens.revoke_subject(&name, self.entry.index, limits::DELETED_PER_ENTRY_MAX);
             self.sign_out_of_clusters(&name, self.entry.time, "the user has a new address");

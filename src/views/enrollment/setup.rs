@@ -168,6 +168,12 @@ impl ClusterSetup<'_> {
                     .to_owned(),
             );
         }
+        if matches!(self.platform, Platform::Kubernetes(_)) && !self.ca_cert.is_empty() {
+            remarks.push(
+                "The last command makes pachd and Pachyderm's Console trust Muster's CA."
+                    .to_owned(),
+            );
+        }
         match &self.platform {
             Platform::Kubernetes(kubernetes) if kubernetes.image.is_empty() => remarks.push(format!(
                 "Unless the chart is from a published release, first set image.repository in {AGENT_VALUES}."

@@ -91,6 +91,9 @@ const MISTYPED_DOMAIN: Danger = Danger {
     writers: CONNECTOR_UPDATES,
 };
 
+const CLOSED_CONNECTOR: Danger =
+    Danger { sentence: "than at the connector test lose their access", ..MISTYPED_DOMAIN };
+
 const FAILING_CONNECTOR: Danger = Danger {
     sentence: "The connector company works now, but would fail",
     section: "connectors",
@@ -131,10 +134,11 @@ const DELETED_CLIENT: Danger = Danger {
     writers: &[Writer::Command(CLIENTS, "idp delete-client a", "--yes")],
 };
 
-const DANGERS: [&Danger; 7] = [
+const DANGERS: [&Danger; 8] = [
     &LAST_ADMINISTRATORS_ROLE,
     &OWN_ROLE,
     &MISTYPED_DOMAIN,
+    &CLOSED_CONNECTOR,
     &FAILING_CONNECTOR,
     &DELETED_CONNECTOR,
     &REDIRECTED_CLIENT,

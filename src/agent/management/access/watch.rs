@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use muster_system::saturating_cast;
 use muster_types::v1::{AccessFacts, AccessRequest, ResourceBinding};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -26,7 +27,9 @@ impl Manager {
         mut facts: AccessFacts,
     ) -> Result<(), Status> {
         let pachd = reporter.pachd.as_ref();
-        let mut pause = ROUND_TIME_MIN;
+        // The whole reading was quick, but the next round must reach its last resource in time.
+        let round = REQUEST_INTERVAL * saturating_cast::<u32>(facts.bindings.len());
+        let mut pause = ROUND_TIME_MIN.saturating_sub(round);
         loop {
             sleep(pause).await;
             let started = Instant::now();

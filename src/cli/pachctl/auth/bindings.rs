@@ -182,7 +182,7 @@ pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<()
     let json = BindingsJson { bindings: roles_by_principal.collect() };
     shown.print(&lines(binding), &json)?;
     if is_of_muster {
-        declared::print_note::<configuration::RoleBinding>(&server).await;
+        declared::print_note::<configuration::RoleBinding>(&server, None).await;
     }
     Ok(())
 }

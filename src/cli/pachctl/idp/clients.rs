@@ -188,6 +188,7 @@ pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(),
     let response = server.call(server.identity().get_oidc_client(request)).await;
     let found =
         response.map_err(|status| failure_without_code(&status))?.client.unwrap_or_default();
+    declared::print_note::<Client>(server, Some(&id)).await;
     let request = GetClientSettingsRequest { id };
     let more = if_implemented(server.call(server.provider().get_client_settings(request)).await);
     let more = more.map_err(|status| failure_without_code(&status))?.unwrap_or_default();
@@ -235,7 +236,7 @@ pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failur
     let text = output::lines(&names);
     let json = output::to_json(ClientsJson { clients: listed.collect() });
     style.print(Listing { names, rows: text.clone(), text, json })?;
-    declared::print_note::<Client>(server).await;
+    declared::print_note::<Client>(server, None).await;
     Ok(())
 }
 

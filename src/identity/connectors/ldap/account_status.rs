@@ -18,7 +18,7 @@ use super::connection::{ENTRY_GONE, LdapConnection};
 use super::entry::LdapEntry;
 use super::known_groups::{Confirmation, Member};
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, UserSearch, presence_condition};
-use super::{LdapConnector, account, groups, results, run_with_timeout, servers};
+use super::{LdapConnector, account, groups, run_with_timeout, servers};
 
 const ACCOUNTS_PER_SEARCH: usize = 50;
 /// Several entries can have one address.
@@ -195,12 +195,11 @@ impl Lookup<'_> {
     }
 
     /// A proxy that joins several directories answers a search with success even if one of them is down.
-    /// Only a request for the entry itself then fails.
+    /// Only a request for the entry itself then fails, as it does for one that Muster may not read.
     async fn status_without_entry(&mut self, account: &KnownAccount) -> AccountStatus {
         if !account.dn.is_empty()
             && let Err(error) = self.connection.read(&account.dn, "objectClass").await
             && error != ENTRY_GONE
-            && error != results::access_denied()
         {
             return AccountStatus::Unknown(error);
         }

@@ -110,7 +110,7 @@ pub(super) fn check_search_bind(result: &LdapResult, bind: BindKind) -> Result<(
     }))
 }
 
-pub(super) fn access_denied() -> ConnectorError {
+fn access_denied() -> ConnectorError {
     ConnectorError::InvalidConfig("access denied: set a bindDN that may search".to_owned())
 }
 

@@ -74,7 +74,7 @@ impl AccessHistory {
     /// The changes that come from the agents' reports, with their clusters.
     pub(crate) fn reported_changes(&self) -> impl Iterator<Item = (&str, AccessChange)> {
         let is_reported = |change: &AccessChange| {
-            let kind = change.fact.as_ref().map(AccessFact::kind).unwrap_or_default();
+            let kind = change.fact.as_ref().map_or_default(AccessFact::kind);
             [AccessFactKind::DirectRole, AccessFactKind::AgentRole, AccessFactKind::Member]
                 .contains(&kind)
         };

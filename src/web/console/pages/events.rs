@@ -2,7 +2,7 @@
 
 use askama::Template;
 use futures::StreamExt as _;
-use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent, Liveness};
+use muster_proto::v1::{EventDetails, EventMeaning, EventsRequest, FleetEvent};
 use muster_state::events::type_names;
 use muster_text::csv;
 use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line, event_outcome};
@@ -29,7 +29,6 @@ struct Row {
     message: String,
     /// Who caused the event, and what became of it.
     detail: String,
-    /// The incident of an outage.
     incident: Option<u64>,
     url: Option<String>,
     time: Time,
@@ -52,7 +51,7 @@ impl Row {
             tone: tone(event),
             message: sentence(&event.message),
             detail: detail(event),
-            incident: (is_outage(event) && event.incident > 0).then_some(event.incident),
+            incident: (event.incident > 0).then_some(event.incident),
             url: target_url(context, event),
             time: context.relative(event.time),
         }
@@ -61,10 +60,6 @@ impl Row {
 
 fn meaning(event: &FleetEvent) -> EventMeaning {
     event.details.as_ref().map_or_default(EventDetails::meaning)
-}
-
-fn is_outage(event: &FleetEvent) -> bool {
-    event.details.as_ref().is_some_and(|it| it.liveness() != Liveness::Unspecified)
 }
 
 fn tone(event: &FleetEvent) -> Tone {
@@ -83,7 +78,7 @@ fn detail(event: &FleetEvent) -> String {
         parts.push(format!("By {}", event.principal));
     }
     let outcome = event_outcome(event);
-    if !outcome.is_empty() && (is_outage(event) || !event.suppressed.is_empty()) {
+    if !outcome.is_empty() && (event.incident > 0 || !event.suppressed.is_empty()) {
         parts.push(capitalized(&outcome));
     }
     parts.join(" · ")

@@ -175,7 +175,7 @@ pub(in crate::console) async fn end_one(context: &RequestContext) -> Outcome {
             let request = RevokeSessionsRequest { ids: vec![id.to_owned()], user: String::new() };
             let ended = ProviderClient::new(context.channel()).revoke_sessions(request).await?;
             Ok(match ended.into_inner().number {
-                0 => "The session had already ended.".to_owned(),
+                0 => "No such session was found, so none was ended.".to_owned(),
                 _ => "You have ended the session.".to_owned(),
             })
         })

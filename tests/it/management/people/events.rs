@@ -298,7 +298,10 @@ impl World {
             grant.owner = Some(id);
         }
         let person = &mut self.truth.persons[id];
-        let needs_unlock = person.standing == Standing::LockedByHand || person.is_released;
+        // A restore may have kept the lock without the account, about which the directory would report.
+        let is_forgotten = person.is_locked() && !self.truth.logins.contains_key(&id);
+        let needs_unlock =
+            person.standing == Standing::LockedByHand || person.is_released || is_forgotten;
         (person.standing, person.is_released) = (Standing::Employed, false);
         person.has_returned = true;
         if person.provider == Provider::Oidc {

@@ -117,6 +117,12 @@ impl World {
         token.is_restored && pachd.tokens.get(&token.text) != Some(&person.principal())
     }
 
+    /// A file that names a former address of its person gives the role to their present one.
+    fn follows_move(&self, id: PersonId, project: &str) -> bool {
+        let entry = self.truth.files.get(project);
+        entry.is_some_and(|it| it.person == id && it.address != self.truth.persons[id].address)
+    }
+
     fn check_tokens(&self, id: PersonId) -> Result<(), Violation> {
         let person = &self.truth.persons[id];
         for token in person.tokens.iter().filter(|it| !self.members[it.cluster].is_away) {
@@ -126,14 +132,16 @@ impl World {
             Invariant::OwnRolesOnly.require(!person.is_locked() || is_excused, || {
                 format!("the leaver {id} has a token of {cluster}")
             })?;
-            Invariant::TrueReports
-                .require(!token.is_ended, || format!("{id} is not signed out of {cluster}"))?;
+            Invariant::TrueReports.require(!token.is_ended || is_excused, || {
+                format!("{id} is not signed out of {cluster}")
+            })?;
             for project in projects {
                 let is_own = if project == GROUP_PROJECT {
                     person.is_in_group || person.has_restored_groups[token.cluster]
                 } else {
                     self.truth.grants[&project].owner == Some(id)
                         || person.restored_roles[token.cluster].contains(&project)
+                        || self.follows_move(id, &project)
                 };
                 Invariant::OwnRolesOnly
                     .require(is_own, || format!("{id} can use {project} in {cluster}"))?;
