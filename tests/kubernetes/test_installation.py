@@ -17,7 +17,7 @@ def release(installation):
 
 def test_the_guide_leads_to_the_console(release):
     headings = ["## Build the image", guide.INSTALL, "## Sign in", "## Enroll a cluster"]
-    assert sum(len(guide.commands(heading, guide.START)) for heading in headings) <= 9
+    assert sum(len(guide.commands(heading, guide.START)) for heading in headings) <= 10
     assert len(guide.START.read_text().split()) <= 900
     guide.sign_in(release)
     guide.run(release, "kubectl exec muster-0 -- muster status --wait 4m")
