@@ -5,22 +5,26 @@
 use muster_log::command::Kind;
 use muster_log::{
     CarriedOver, ChangeOffboarding, FleetEventKind, Internal, LockUser, Offboarding,
-    ReleaseFromLock, RevokeEnrollmentToken, RevokeToken, RotateRootToken, UserLock, WithdrawRoles,
-    WithheldRoles,
+    RecordRollback, Rejection, ReleaseFromLock, RevokeEnrollmentToken, RevokeToken,
+    RotateRootToken, UserLock, WithdrawRoles, WithheldRoles,
 };
 use muster_types::sync_report::within;
 
+use crate::access::AccessRule;
 use crate::auth::bindings::Resource;
 use crate::auth::principal::{self, Principal};
 use crate::auth::tokens::AuthToken;
 use crate::auth::user_name::UserName;
+use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::management::enrollment_tokens::id_of;
 use crate::management::policies::Policy;
+use crate::management::rollbacks;
 use crate::people::offboarding::plan::{Successor, set_roles};
+use crate::rpcs::Rpc;
 use crate::secret::Digest;
-use crate::{LogTime, State, command, limits};
+use crate::{LogTime, State, command, limits, owner};
 
 const LISTED_MAX: usize = 1_000;
 /// The record has six lists, and some texts.
@@ -300,7 +304,7 @@ impl State {
         self.execute_all(&self.steps_after_locks(&ended, newer));
     }
 
-    pub(crate) fn repeat_sign_outs_of(&mut self, carried_over: &CarriedOver) {
+    fn repeat_sign_outs_of(&mut self, carried_over: &CarriedOver) {
         let now = self.time;
         for name in &carried_over.signed_out_users {
             let user = self.people().find_user(name);
@@ -321,6 +325,29 @@ impl State {
         self.events.record_change(self.entry(), FleetEventKind::UserLocked, &lock.user, &author);
         let person = self.people().find_person(&lock.user).unwrap_or_default();
         self.people_handler().enforce_lock(lock, person);
+    }
+}
+
+impl ReplicatedCommand for RecordRollback {
+    type Owner = owner::Management;
+    type Reply = ();
+
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const RPC: Option<Rpc> = None;
+    const SETTING_MAY_OWN: bool = false;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("restore noticed by {}", rollbacks::name_of(self)))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
+        if rollbacks::record(self, state)?
+            && let Some(carried_over) = &self.carried_over
+        {
+            state.repeat_sign_outs_of(carried_over);
+        }
+        Ok(())
     }
 }
 

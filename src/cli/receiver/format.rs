@@ -360,8 +360,8 @@ mod tests {
         };
         let response = ListReceiversResponse { receivers: vec![status], time: time(100) };
         expect![[r#"
-            NAME  KIND   SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT                             URL              CLUSTERS
-            mail  email  info      -        0      0       timed out, 5s ago, next attempt in 25s  smtp://mail:587  -
+            NAME  KIND   SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT                             URL              CLUSTERS  IN FILES
+            mail  email  info      -        0      0       timed out, 5s ago, next attempt in 25s  smtp://mail:587  -         no
 
             Further settings:
             NAME  SELECTOR   REPEAT  CREDENTIALS  E-MAIL

@@ -26,7 +26,7 @@ mod policy_index;
 mod records;
 pub mod reports;
 pub mod restores;
-mod rollbacks;
+pub(crate) mod rollbacks;
 pub(crate) mod rotation;
 pub mod sign_outs;
 mod stored_report;

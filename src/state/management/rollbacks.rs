@@ -23,12 +23,8 @@ use prost::Message as _;
 
 use super::restores::{contains, span};
 use super::{Agents, Management};
-use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::command::ReplicatedCommand;
 use crate::level::{AppliedEntry, Feature};
-use crate::rpcs::Rpc;
-use crate::{LogTime, State, limits, owner};
+use crate::{LogTime, State, limits};
 
 /// The shortest gap that is recorded. No group is restored and restarted faster. Revisions can be
 /// slightly ahead of the log time, and so could lie within a shorter gap.
@@ -92,7 +88,7 @@ fn has_seen(witness: &RecordRollback, gap: &LostTime) -> bool {
     witness.seen().chain([witness.policies()]).any(|time| contains(gap, time))
 }
 
-fn name_of(witness: &RecordRollback) -> String {
+pub(crate) fn name_of(witness: &RecordRollback) -> String {
     if witness.cluster.is_empty() {
         format!("the backup {}", witness.backup)
     } else {
@@ -100,73 +96,56 @@ fn name_of(witness: &RecordRollback) -> String {
     }
 }
 
-impl ReplicatedCommand for RecordRollback {
-    type Owner = owner::Management;
-    type Reply = ();
-
-    const ACCESS: AccessRule = AccessRule::Internal;
-    const RPC: Option<Rpc> = None;
-    const SETTING_MAY_OWN: bool = false;
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("restore noticed by {}", name_of(self)))
+/// Returns false if the command shows no rollback.
+pub(crate) fn record(rollback: &RecordRollback, state: &mut State) -> Result<bool, Rejection> {
+    state.require(Feature::Rollbacks)?;
+    limits::check_text("cluster", &rollback.cluster, limits::TEXT_BYTES_MAX)?;
+    limits::check_text("backup", &rollback.backup, limits::TEXT_BYTES_MAX)?;
+    if let Some(carried_over) = &rollback.carried_over {
+        state.require(Feature::OwnRows)?;
+        limits::check_size(
+            "carried_over",
+            carried_over.encoded_len(),
+            limits::CARRIED_OVER_BYTES_MAX,
+        )?;
+    }
+    // A group that continues from a survivor has had no rollback, and only records what it has taken.
+    if state.has(Feature::WithheldRoles)
+        && state.quarantine.cause() == Some(RestoreCause::Survivor)
+        && rollback.seen_us.is_empty()
+        && let Some(carried_over) = &rollback.carried_over
+    {
+        state.quarantine.set_carried_over(carried_over.clone());
+        return Ok(true);
+    }
+    // Another witness may have been faster.
+    if !state.agents().is_rollback_shown_by(rollback) {
+        return Ok(false);
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<(), Rejection> {
-        state.require(Feature::Rollbacks)?;
-        limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
-        limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
-        if let Some(carried_over) = &self.carried_over {
-            state.require(Feature::OwnRows)?;
-            limits::check_size(
-                "carried_over",
-                carried_over.encoded_len(),
-                limits::CARRIED_OVER_BYTES_MAX,
-            )?;
-        }
-        // A group that continues from a survivor has had no rollback, and only records what it has taken.
-        if state.has(Feature::WithheldRoles)
-            && state.quarantine.cause() == Some(RestoreCause::Survivor)
-            && self.seen_us.is_empty()
-            && let Some(carried_over) = &self.carried_over
-        {
-            state.quarantine.set_carried_over(carried_over.clone());
-            state.repeat_sign_outs_of(carried_over);
-            return Ok(());
-        }
-        // Another witness may have been faster.
-        if !state.agents().is_rollback_shown_by(self) {
-            return Ok(());
-        }
-
-        // Policies that are ahead of the log lie in no gap, so their time is stored with the
-        // cluster. A span that reached into the future would keep other agents from getting their
-        // policies.
-        if state.agents().has_unknown_policies_ahead(self) {
-            state
-                .agent_handler()
-                .modify_managed(&self.cluster, |row| row.set_lost_policies(self.policies()));
-        }
-
-        let now = state.time;
-        let has_discarded_gap = state.management.discard_gaps_seen_by(self, now);
-        let is_new_rollback = has_discarded_gap || !state.quarantine.is_active();
-        if is_new_rollback {
-            state.management.publish_rollback(now);
-            state.agent_handler().note_lost_id_tokens();
-        }
-        if !state.quarantine.is_active() {
-            state.quarantine.start_after_rollback(name_of(self), now);
-            if let Some(carried_over) = self.carried_over.clone() {
-                state.quarantine.set_carried_over(carried_over);
-            }
-        }
-        if let Some(carried_over) = &self.carried_over {
-            state.repeat_sign_outs_of(carried_over);
-        }
-        Ok(())
+    // Policies that are ahead of the log lie in no gap, so their time is stored with the
+    // cluster. A span that reached into the future would keep other agents from getting their
+    // policies.
+    if state.agents().has_unknown_policies_ahead(rollback) {
+        state
+            .agent_handler()
+            .modify_managed(&rollback.cluster, |row| row.set_lost_policies(rollback.policies()));
     }
+
+    let now = state.time;
+    let has_discarded_gap = state.management.discard_gaps_seen_by(rollback, now);
+    let is_new_rollback = has_discarded_gap || !state.quarantine.is_active();
+    if is_new_rollback {
+        state.management.publish_rollback(now);
+        state.agent_handler().note_lost_id_tokens();
+    }
+    if !state.quarantine.is_active() {
+        state.quarantine.start_after_rollback(name_of(rollback), now);
+        if let Some(carried_over) = rollback.carried_over.clone() {
+            state.quarantine.set_carried_over(carried_over);
+        }
+    }
+    Ok(true)
 }
 
 impl Management {
