@@ -57,7 +57,8 @@ impl ServerContext {
     }
 
     fn changed(&self, before: &State, after: &State) -> impl Iterator<Item = Declared> {
-        let (old, new) = (before.identity(), after.identity());
+        let old = before.identity();
+        let new = after.identity();
         let licensing = |state: &State| {
             let registration = state.enterprise().registration();
             let link = registration.map(|it| (it.license_server.clone(), it.id.clone()));
@@ -90,7 +91,8 @@ impl ServerContext {
 
 /// A setting declares neither the owner of a client nor its previous secret.
 fn is_same_client(old: Option<&OidcClient>, new: Option<&OidcClient>) -> bool {
-    let (Some(old), Some(new)) = (old, new) else { return false };
+    let Some(old) = old else { return false };
+    let Some(new) = new else { return false };
     old.name == new.name
         && old.redirect_uris == new.redirect_uris
         && old.trusted_peers == new.trusted_peers

@@ -57,7 +57,8 @@ pub(crate) async fn withdraw(
     }
 
     let may_change_bindings = !server.votes().is_owned(&Declared::Roles);
-    let (now, cache) = (server.now(), Arc::clone(&searched));
+    let now = server.now();
+    let cache = Arc::clone(&searched);
     let steps = supervisor::blocking(move || {
         let mut steps = state.returned_role_steps(may_change_bindings);
         steps.extend(cache.lock().withdrawals(&state, now));

@@ -52,7 +52,8 @@ impl RequestAdmission {
     ) -> Result<T, Status> {
         let before = state.for_rehearsal(self.server.now());
         let caller = call.caller.clone();
-        let (server, votes) = (self.server, self.server.votes());
+        let server = self.server;
+        let votes = self.server.votes();
         let run = move |search: &Search| {
             let mut run = DryRun {
                 search,

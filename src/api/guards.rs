@@ -56,7 +56,8 @@ pub(crate) fn needed_clients(state: &State) -> BTreeMap<&str, Logins> {
 }
 
 pub(crate) fn effects(server: &ServerContext, run: &DryRun<'_>) -> Vec<Effect> {
-    let (before, after) = (run.before, &run.after);
+    let before = run.before;
+    let after = &run.after;
     let mut effects = broken_clients(before, after);
     let closed = before.identity().connectors().iter().filter(|it| admits_nobody(server, run, it));
     for id in deleted_connectors(before, after).chain(closed.map(|it| it.id.as_str())) {
@@ -171,9 +172,10 @@ fn broken_clients(before: &State, after: &State) -> Vec<Effect> {
 
 /// If an administrator has an account, such a person must remain, because a mistyped group has no members.
 fn last_administrator(server: &ServerContext, before: &State, after: &State) -> Option<Effect> {
-    let (old, new) = (human_administrators(before), human_administrators(after));
-    let (old_connectors, new_connectors) =
-        (before.identity().connectors(), after.identity().connectors());
+    let old = human_administrators(before);
+    let new = human_administrators(after);
+    let old_connectors = before.identity().connectors();
+    let new_connectors = after.identity().connectors();
     if old.is_empty() || (old.is_subset(&new) && old_connectors.iter().eq(new_connectors.iter())) {
         return None;
     }
@@ -182,7 +184,7 @@ fn last_administrator(server: &ServerContext, before: &State, after: &State) -> 
         old_connectors.iter().any(|record| {
             let Some(current) = state.identity().connectors().get(&record.id) else { return false };
             let changed = server.open_connector(record).zip(server.open_connector(current));
-            let changed = changed.filter(|_| current != record);
+            let changed = if current == record { None } else { changed };
             before.accounts().accounts_at(&record.id).any(|account| {
                 let Some(address) = current_address(account) else { return false };
                 let groups = match &changed {

@@ -243,7 +243,8 @@ pub fn restore_in(
     let new_group =
         prepare_new_group(&mut state, cause, name, predecessor, log_end, changes.drop_tokens);
     let (backup, newer_state) = newer.found.unzip();
-    let (backup, problem) = (backup.unwrap_or_default(), newer.problem.unwrap_or_default());
+    let backup = backup.unwrap_or_default();
+    let problem = newer.problem.unwrap_or_default();
     state.carry_over(
         newer_state.as_ref(),
         CarriedOver { backup, problem, ..CarriedOver::default() },

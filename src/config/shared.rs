@@ -69,7 +69,9 @@ impl PachydermEnvironment {
             let code: String = code.expose().split_whitespace().collect();
             digests.insert(Declared::License, digest(code));
         }
-        if let Some(token) = self.root_token.as_ref().filter(|_| self.activates_auth) {
+        if self.activates_auth
+            && let Some(token) = &self.root_token
+        {
             digests.insert(Declared::RootToken, digest(token.expose()));
         }
         if let Some(settings) = &identity.settings {

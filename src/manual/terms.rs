@@ -6,17 +6,19 @@ use rust_stemmers::{Algorithm, Stemmer};
 
 /// Nearly every section has these.
 #[rustfmt::skip]
-const COMMON_WORDS: [&str; 34] = [
-    "a", "an", "and", "are", "at", "be", "by", "can", "do", "does", "for", "from", "has", "have", "how", "i", "in",
-    "is", "it", "keeps", "me", "my", "of", "on", "our", "s", "says", "the", "to", "was", "we", "were", "what", "with",
+const COMMON_WORDS: &[&str] = &[
+    "a", "able", "an", "and", "anymore", "are", "at", "be", "because", "been", "by", "can", "do", "does", "for", "from",
+    "get", "gets", "got", "has", "have", "how", "i", "in", "is", "it", "keeps", "me", "my", "of", "on", "our", "s",
+    "says", "shows", "since", "that", "the", "there", "this", "to", "very", "was", "we", "were", "what", "why", "with",
+    "would",
 ];
 
 /// Each word of a list counts as its first one, in any form.
-const SYNONYMS: [&[&str]; 16] = [
+const SYNONYMS: &[&[&str]] = &[
     &["login", "signin", "logon"],
     &["fail", "broken", "break", "error"],
     &["not", "no", "cannot", "cant", "never", "unable", "nobody"],
-    &["replica", "server", "instance"],
+    &["replica", "server", "instance", "machine", "vm"],
     &["down", "dead", "died", "crash", "offline"],
     &["lost", "loss", "lose", "gone", "forgot"],
     &["leak", "stolen", "compromised", "exposed"],
@@ -24,15 +26,26 @@ const SYNONYMS: [&[&str]; 16] = [
     &["majority", "quorum"],
     &["certificate", "cert", "tls", "ssl"],
     &["notification", "message", "slack", "pagerduty", "page"],
-    &["directory", "ldap"],
-    &["disk", "volume", "storage"],
+    &["directory", "ldap", "folder"],
+    &["disk", "volume", "storage", "drive"],
     &["administrator", "admin"],
     &["license", "licence"],
     &["phone", "device"],
+    &["user", "employee", "colleague", "people", "staff"],
+    &["refuse", "reject", "deny", "denied"],
+    &["delete", "remove", "wipe"],
+    &["hang", "stuck", "frozen", "freeze"],
+    &["slow", "latency", "sluggish"],
+    &["lagging", "behind"],
+    &["unreachable", "disconnected"],
+    &["database", "postgres"],
+    &["scim", "provisioning"],
+    &["address", "ip"],
+    &["many", "lots", "mass"],
 ];
 
 /// Words that mean something else together.
-const PHRASES: [(&str, &str); 15] = [
+const PHRASES: &[(&str, &str)] = &[
     ("n't", " not"),
     ("n’t", " not"),
     ("stopped working", "fails"),
@@ -43,6 +56,9 @@ const PHRASES: [(&str, &str); 15] = [
     ("sign in", "login"),
     ("sign-in", "login"),
     ("signing in", "login"),
+    ("keeps changing", "flapping"),
+    ("rolled back", "reverted"),
+    ("encryption key", "data key"),
     ("out of space", "disk full"),
     ("out of memory", "crash"),
     ("ran out", "expired"),

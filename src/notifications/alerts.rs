@@ -160,7 +160,8 @@ fn annotations(
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
     let until = end.map_or(now, |end| end.time);
-    let last_seen = incident.last_seen.filter(|_| incident.kind == IncidentKind::ClusterUnheard);
+    let last_seen =
+        if incident.kind == IncidentKind::ClusterUnheard { incident.last_seen } else { None };
     let sentence = |event| ProblemDescription::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");
 

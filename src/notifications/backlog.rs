@@ -104,7 +104,7 @@ pub(super) fn chains(state: &State, recipient: Recipient, events: Vec<Notice>) -
             .map(|(position, _)| Notice::Update(Arc::clone(incident), position))
     });
 
-    let restored_at = state.quarantine().since().filter(|_| state.may_be_copy());
+    let restored_at = if state.may_be_copy() { state.quarantine().since() } else { None };
     let updates =
         updates.filter(|notice| restored_at.is_none_or(|at| !ends_alert_from(notice, at)));
 

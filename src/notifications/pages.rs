@@ -92,7 +92,10 @@ pub(super) fn pack(chains: &[Chain], state: &State, pager: Recipient) -> Vec<Del
 
 /// Whether the notice would wake somebody for a problem that is over.
 fn is_obsolete_trigger(notice: &Notice, state: &State) -> bool {
-    let Some(incident) = notice.incident().filter(|_| notice.is_start()) else { return false };
+    if !notice.is_start() {
+        return false;
+    }
+    let Some(incident) = notice.incident() else { return false };
 
     // The incident of a cluster that works again triggers anew at a relapse. A punctual trigger is
     // still sent, so that chance does not decide whether a crash loop pages.

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn people_who_got_no_alert_are_told_when_the_outage_was() {
-        let (start, end) = (LogTime::from_seconds(3600), LogTime::from_seconds(4200));
+        let start = LogTime::from_seconds(3600);
+        let end = LogTime::from_seconds(4200);
         let alarm = QuorumAlarm::resolved("a", start, end);
         let report = |kind| alarm.report_for(&receiver(kind, ""), &State::default());
         let Some(Message::Digest(notices)) = report(ReceiverKind::Slack) else { panic!() };

@@ -7,7 +7,7 @@ pub mod health;
 pub mod heartbeats;
 mod machine;
 mod origin;
-mod proposer;
+pub mod proposer;
 mod reader;
 pub mod receiver_url;
 pub mod retry;
@@ -261,7 +261,7 @@ impl Replica {
             state_digest: self.state_digest(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
-            deferred_since: upgraded_at.filter(|_| delay.is_none()).map(clock::to_message),
+            deferred_since: if delay.is_none() { upgraded_at.map(clock::to_message) } else { None },
             finalizes_at: upgraded_at
                 .zip(delay)
                 .map(|(at, delay)| LogTime::from_micros(at.0) + delay),

@@ -1,10 +1,12 @@
 //! Proposes commands to the group and returns their replies.
 
 use bytes::Bytes;
-use muster_cluster::group::{Applied, Group, NotDone as NotDoneReason, ProposeError, ReadError};
+use muster_cluster::group::{
+    Applied, CommandProperties, Group, NotDone as NotDoneReason, ProposeError, ReadError,
+};
 use muster_cluster::types::Timestamp;
 use muster_log::{Command, Reply, command, reply};
-use muster_state::command::grows_state;
+use muster_state::command::{grows_state, is_routine};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -43,14 +45,9 @@ impl Proposer<'_> {
         call: Call,
         kind: command::Kind,
     ) -> Result<CommittedReply, CallError> {
-        let grows = grows_state(&kind);
-        let propose = async |command, deadline| {
-            if grows {
-                self.group.propose_growing(command, deadline).await
-            } else {
-                self.group.propose(command, deadline).await
-            }
-        };
+        let properties = properties_of(&kind);
+        let propose =
+            async |command, deadline| self.group.propose(command, properties, deadline).await;
         Proposer::propose_with(call, kind, propose).await
     }
 
@@ -102,6 +99,10 @@ impl Proposer<'_> {
             None => Err(CallError::UnexpectedReply),
         }
     }
+}
+
+pub fn properties_of(kind: &command::Kind) -> CommandProperties {
+    CommandProperties { grows_state: grows_state(kind), is_routine: is_routine(kind) }
 }
 
 fn propose_error(error: ProposeError) -> CallError {

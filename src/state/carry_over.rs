@@ -1,10 +1,12 @@
 //! What a restore takes from the group's newest backup, whichever backup was chosen: locks, sign-outs,
-//! revocations of tokens, offboardings, and the end of roles at Muster. So a restore gives no access back. Unlocks are not
-//! taken, because they would.
+//! revocations of tokens, offboardings, the end of roles at Muster, and accounts. So a restore gives no access back.
+//! Unlocks are not taken, because they would.
+
+use std::collections::BTreeSet;
 
 use muster_log::command::Kind;
 use muster_log::{
-    CarriedOver, ChangeOffboarding, FleetEventKind, Internal, LockUser, Offboarding,
+    AccountId, CarriedOver, ChangeOffboarding, FleetEventKind, Internal, LockUser, Offboarding,
     RecordRollback, Rejection, ReleaseFromLock, RevokeEnrollmentToken, RevokeToken,
     RotateRootToken, UserLock, WithdrawRoles, WithheldRoles,
 };
@@ -43,8 +45,9 @@ pub struct EndedAccess {
     root_token: Option<Digest>,
     /// The addresses whose release this state lacks.
     released: Vec<String>,
-    /// The commands for the offboardings that have ended, and for the others.
+    /// The commands that tell who owns each address: the offboardings that have ended, and then the accounts.
     handovers: Vec<Kind>,
+    /// The commands for the other offboardings.
     offboardings: Vec<Kind>,
     /// Their earlier owners have returned, and may have new roles.
     undone_offboardings: Vec<Offboarding>,
@@ -83,29 +86,41 @@ impl State {
             }));
         }
 
-        // An address without roles passes to its next owner without an offboarding.
-        for lock in newer.management.locks().active() {
-            if self.has_earlier_owner(lock, newer) && !ended.released.contains(&lock.user) {
-                let release = ReleaseFromLock { user: lock.user.clone(), account: String::new() };
-                ended.handovers.push(release.into());
-            }
-        }
-
         // A lock of an address that has a new owner is that owner's, so the handovers come first.
         let mut handed_over = self.clone();
         handed_over.execute_all(&ended.handovers);
+        for user in handed_over.addresses_passed_on_in(newer, &ended.released) {
+            let release = Kind::from(ReleaseFromLock { user, account: String::new() });
+            handed_over.execute_all(std::slice::from_ref(&release));
+            ended.handovers.push(release);
+        }
+        let adoptions = handed_over.adoptions_from(newer);
+        handed_over.execute_all(&adoptions);
+        ended.handovers.extend(adoptions);
         handed_over.compare_with(newer, ended)
     }
 
-    /// Whether the address of a lock in `newer` belongs to somebody else here.
-    fn has_earlier_owner(&self, lock: &UserLock, newer: &State) -> bool {
-        let email = UserName::without_prefix(&lock.user);
-        let [holders, later_holders] = [self, newer].map(|state| {
-            let holders = state.accounts().holders_of(email);
-            Vec::from_iter(holders.iter().map(|it| AccountRef::of_row(it.account).to_id()))
+    /// The addresses with a lock, here or in `newer`, that have got a new owner there. An address without
+    /// roles passes on without an offboarding.
+    fn addresses_passed_on_in(&self, newer: &State, released: &[String]) -> BTreeSet<String> {
+        let has_passed_on = |user: &str, still_locked: &[AccountId]| {
+            let email = UserName::without_prefix(user);
+            let [holders, later_holders] = [self, newer].map(|state| {
+                let holders = state.accounts().holders_of(email);
+                Vec::from_iter(holders.iter().map(|it| AccountRef::of_row(it.account).to_id()))
+            });
+            let is_gone = |id| !later_holders.contains(id) && !still_locked.contains(id);
+            !holders.is_empty() && !later_holders.is_empty() && holders.iter().all(is_gone)
+        };
+
+        // A next owner whom this state does not get to know takes the address at their next login.
+        let is_adopting = self.has(Feature::AdoptedAccounts);
+        let own = self.management.locks().active();
+        let own = own.filter(|lock| is_adopting && has_passed_on(&lock.user, &[]));
+        let later = newer.management.locks().active().filter(|lock| {
+            has_passed_on(&lock.user, &lock.accounts) && !released.contains(&lock.user)
         });
-        let is_gone = |id| !later_holders.contains(id) && !lock.accounts.contains(id);
-        !holders.is_empty() && !later_holders.is_empty() && holders.iter().all(is_gone)
+        own.chain(later).map(|lock| lock.user.clone()).collect()
     }
 
     fn compare_with(&self, newer: &State, ended: EndedAccess) -> EndedAccess {

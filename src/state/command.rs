@@ -36,6 +36,9 @@ pub trait ReplicatedCommand: Into<Kind> + Send + 'static {
     const NEEDS_ROLE: bool = true;
     /// Whether the server also sends it periodically. These executions are not audited.
     const IS_PERIODIC: bool = false;
+    /// Whether nobody but its sender waits for it. Other replicas then learn of its commit with the
+    /// leader's next message, which saves a round of messages.
+    const IS_ROUTINE: bool = false;
 
     /// As [`ReplicatedCommand::ACCESS`], for rules that depend on the content.
     fn access(&self) -> AccessRule {
@@ -169,6 +172,10 @@ macro_rules! commands {
 
         pub fn grows_state(kind: &Kind) -> bool {
             !mutant!(GrowWhenLow) && match kind { $(Kind::$name(it) => it.grows_state(),)* }
+        }
+
+        pub fn is_routine(kind: &Kind) -> bool {
+            match kind { $(Kind::$name(_) => muster_log::$name::IS_ROUTINE,)* }
         }
 
         pub fn setting_may_own(kind: &Kind) -> bool {

@@ -270,6 +270,8 @@ pub enum Feature {
     TokensEndWithClusters,
     /// The audit records about a token have its ID.
     AuditedTokenIds,
+    /// A restore takes the accounts from the newest backup.
+    AdoptedAccounts,
 }
 
 impl Feature {
@@ -378,7 +380,8 @@ impl Feature {
             | Self::WithheldRoles
             | Self::EntryPlaces
             | Self::TokensEndWithClusters
-            | Self::AuditedTokenIds => 14,
+            | Self::AuditedTokenIds
+            | Self::AdoptedAccounts => 14,
         }
     }
 }

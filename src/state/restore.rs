@@ -65,7 +65,10 @@ impl State {
     /// The time of the unconfirmed restore that suspends older tokens. A rollback suspends none: it is
     /// noticed while the group serves, and the backup that shows it has the revocations.
     fn suspension_start(&self) -> Option<LogTime> {
-        self.quarantine.since().filter(|_| self.quarantine.cause() != Some(RestoreCause::Rollback))
+        if self.quarantine.cause() == Some(RestoreCause::Rollback) {
+            return None;
+        }
+        self.quarantine.since()
     }
 
     /// Whether a robot's token is older than an unconfirmed restore, which may have lost its revocation.

@@ -18,7 +18,8 @@ pub(crate) fn sanitized(text: &str, bytes_max: usize) -> String {
 
 /// A heartbeat interval in a stored text, which keeps its fraction, such as `1.5s`.
 pub(crate) fn interval_text(milliseconds: u64) -> String {
-    let (seconds, fraction) = (milliseconds / 1000, milliseconds % 1000);
+    let seconds = milliseconds / 1000;
+    let fraction = milliseconds % 1000;
     if seconds >= 60 || fraction == 0 {
         return format_seconds(seconds);
     }

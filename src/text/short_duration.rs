@@ -11,7 +11,9 @@ pub fn format_duration(milliseconds: u64) -> String {
 /// As [`format_duration`]. The replicated state stores texts with this format, so changing it needs
 /// a feature level.
 pub fn format_seconds(seconds: u64) -> String {
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     let (large, small, small_text) = match seconds {
         0..60 => return format!("{seconds}s"),
         60..3600 => (format!("{minutes}m"), seconds % 60, format!("{:02}s", seconds % 60)),

@@ -152,7 +152,10 @@ impl Inspect {
 fn decrypt(file: &Path, keys: &BackupKeyFiles) -> Result<Option<Bytes>, Failure> {
     let mut start = [0; 16];
     let read = File::open(file).and_then(|mut file| file.read_exact(&mut start));
-    let Some(id) = BackupKeys::id_in(&start).filter(|_| read.is_ok()) else { return Ok(None) };
+    if read.is_err() {
+        return Ok(None);
+    }
+    let Some(id) = BackupKeys::id_in(&start) else { return Ok(None) };
     let failure = || Failure::new(format!("cannot verify {}", file.display()));
     let encrypted = fs::read(file).map_err(|error| failure().caused_by(&error))?;
     let content = keys.read_or_find(&id)?.decrypt(encrypted).map_err(|error| {

@@ -5,7 +5,9 @@ Usage: everyday.py populate MUSTER USERS PORT DIRECTORY
        everyday.py report CLUSTERS.json…
 """
 
+import base64
 import http.client
+import itertools
 import json
 import resource
 import shlex
@@ -29,6 +31,9 @@ SIGNIFICANT_SECONDS = 0.02
 GROWTH_TOLERANCE = 1.3
 INCIDENT_WAIT_SECONDS = 60
 RECEIVERS = 20
+# In the cluster `wide`, one group of so many people has a role on so many repos.
+WIDE_MEMBERS = 2000
+WIDE_REPOS = 500
 PROXY_SECRET = "a-secret-of-the-proxy-0123456789"
 REDIRECT = "http://127.0.0.1:1/callback"
 
@@ -82,6 +87,9 @@ COMMANDS = [
     "access list --project default",
     "access list $USER --since 1h",
     "access list --cluster $CLUSTER --at $NOW",
+    "access list --cluster wide",
+    "access list --cluster wide --repo wide/repo-250 --members",
+    "access list --cluster wide --repo wide/repo-250 --members --at $NOW",
     "access token list",
     "user release $LOCKED --dry-run",
     "connector list",
@@ -126,6 +134,7 @@ CALLS = [
     "Management/ListAccess {}",
     'Management/ListAccess {"principals": ["user:$USER"]}',
     'Management/ListAccess {"findingsOnly": true}',
+    'Management/ListAccess {"filter": {"ids": ["wide"]}}',
     "Management/ListTokens {}",
     "Management/GetLicenseDelivery {}",
     "Audit/List {}",
@@ -153,6 +162,7 @@ PAGES = [
     "/policies/access?principal=$USER",
     "/review",
     "/review?findings=1",
+    "/review?text=wide&members=1",
     "/review?principal=$USER",
     "/users",
     "/users/user?user=$USER",
@@ -280,6 +290,30 @@ def populate(client: Client, users: int, port: int, directory: Path) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", port + 25)
     for number in range(users):
         create_account(connection, issuer, f"bench.user{number}@company.example")
+    add_wide_cluster(client)
+
+
+def field(number: int, value: str | bytes) -> bytes:
+    """A string or a message of less than 128 bytes as a field of protobuf."""
+    data = value.encode() if isinstance(value, str) else value
+    return bytes([number << 3 | 2, len(data)]) + data
+
+
+def add_wide_cluster(client: Client) -> None:
+    agent = {"id": "wide", "secret": "the-secret-of-the-agent-of-wide"}
+    enrollment = {"id": "wide", "address": "grpc://127.0.0.1:1", "agentSecret": agent["secret"]}
+    client.call(f"Management/Enroll {json.dumps(enrollment)}")
+    client.call(f"Agent/Sync {json.dumps(agent | {'report': {}})}")
+
+    # Each part is a message `AccessFacts`.
+    entry = field(1, "group:everybody") + field(2, "repoReader")
+    repos = [field(1, field(1, "wide") + field(2, f"repo-{n:03}") + field(3, entry)) for n in range(WIDE_REPOS)]
+    users = sorted(f"user:bench.user{n}@company.example" for n in range(WIDE_MEMBERS))
+    members = [field(2, field(1, user) + field(2, "group:everybody")) for user in users]
+    parts = [b"".join(part) for part in itertools.batched(repos + members, 250, strict=False)]
+    for index, facts in enumerate(parts):
+        part = {"digest": 1, "index": index, "isLast": index == len(parts) - 1}
+        client.call(f"Agent/SubmitAccess {json.dumps(agent | part | {'facts': base64.b64encode(facts).decode()})}")
 
 
 def create_account(connection: http.client.HTTPConnection, issuer: str, address: str) -> None:
@@ -303,7 +337,7 @@ def create_account(connection: http.client.HTTPConnection, issuer: str, address:
 def prepare(client: Client, directory: Path) -> dict[str, str]:
     """Creates what the operations refer to, and returns the values of their placeholders."""
     # The agents of the first clusters start first, so these have sent a heartbeat.
-    clusters = sorted(client.command("cluster list -o name").decode().split(), key=lambda name: (len(name), name))
+    clusters = sorted(client.command("cluster list --text bench- -o name").decode().split(), key=lambda name: (len(name), name))
     cluster = clusters[0]
     incident = wait_for_incident(client)
 

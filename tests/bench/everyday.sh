@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints the processor time of each everyday command, JSON call and page of the console, for managed fleets of several
 # sizes. For each 300 clusters there are 2,000 users, with their accounts, policies and access reports. There are also 20
-# receivers, and an audit log of 900,000 logins (or AUDIT_RECORDS=number). One replica with auth
+# receivers, a group of 2,000 people with a role on 500 repos, and an audit log of 900,000 logins (or AUDIT_RECORDS=number). One replica with auth
 # answers one request at a time. The simulated agents have stopped by then, so that their load is not counted.
 # Fails if a request fails. Rows that are too slow or grow too fast are only marked, because times vary.
 #

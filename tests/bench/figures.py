@@ -154,6 +154,34 @@ def throughput(results: Results) -> str:
     return table_of_columns(columns)
 
 
+def limits(results: Results) -> str:
+    def rate(name: str) -> float:
+        return results.numbers("limits", rf"^{name} +(\d+) per second$")[0]
+
+    columns = [
+        {
+            "clients": str(clients),
+            "requests per second that do nothing": f"{rate(f'noop-{clients}'):,.0f}",
+            "heartbeats as a share of those": f"{100 * rate(f'heartbeat-{clients}') / rate(f'noop-{clients}'):.0f} %",
+        }
+        for clients in (1, 64, 256)
+    ]
+    noop, sync, leader, follower = (1e6 / rate(f"{name}-1") for name in ("noop", "sync", "heartbeat", "follower"))
+    return (
+        f"{table_of_columns(columns)}\n\nWith one client, that request takes {noop:,.0f} µs, and a bare sync"
+        f" {sync:,.0f} µs. A heartbeat takes {leader:,.0f} µs at the leader, and {follower:,.0f} µs at a follower."
+    )
+
+
+def backups(results: Results) -> str:
+    columns = []
+    for clusters in FLEETS:
+        rows = results.matches(f"backups-{clusters}", r"^(?:new leader|one backup) +[\d.]+ +(\d+) ")
+        peak = max(int(row[1]) for row in rows)
+        columns.append({"clusters": f"{clusters:,}", "the leader's peak of memory": f"{peak:,} MiB"})
+    return table_of_columns(columns)
+
+
 def silence_ms(results: Results, row: str) -> dict[str, float]:
     etcd, muster = results.numbers("killed-leader", rf"^{row} *\| +(\d+) \| +(\d+)$")
     return {"Muster": muster, "etcd": etcd}
@@ -266,6 +294,8 @@ WRITERS: dict[str, Callable[[Results], str]] = {
     "machine": machine,
     "fleet": fleet,
     "throughput": throughput,
+    "limits": limits,
+    "backups": backups,
     "killed-leader": killed_leader,
     "regions": regions,
     "relays": relays,

@@ -2,22 +2,23 @@
 //! low disk rejects them.
 
 use bytes::Bytes;
+use muster_cluster::core::CommandProperties;
 use muster_log::Command;
 use muster_log::command::Kind;
-use muster_state::command::grows_state;
+use muster_replica::proposer::properties_of;
 use prost::Message as _;
 
 use super::{Violation, require};
 
-/// Whether the production code marks the command as growing.
-pub(crate) fn is_proposed_as_growing(command: &Bytes) -> Result<bool, Violation> {
+/// The properties with which the production code proposes the command.
+pub(crate) fn checked_properties(command: &Bytes) -> Result<CommandProperties, Violation> {
     let kind = Command::decode(command.clone()).ok().and_then(|command| command.kind);
-    let Some(kind) = kind else { return Ok(false) };
-    let grows = grows_state(&kind);
-    require(grows || !grows_permanently(&kind), "FUL-1", || {
+    let Some(kind) = kind else { return Ok(CommandProperties::default()) };
+    let properties = properties_of(&kind);
+    require(properties.grows_state || !grows_permanently(&kind), "FUL-1", || {
         format!("{kind:?} is accepted although the disk is low")
     })?;
-    Ok(grows)
+    Ok(properties)
 }
 
 /// An independent list of commands that permanently grow the state.

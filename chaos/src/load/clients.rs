@@ -9,7 +9,7 @@ use muster_cluster::types::RequestId;
 use muster_replica::{CallError, NotDone};
 
 use crate::checks::Violation;
-use crate::checks::growth::is_proposed_as_growing;
+use crate::checks::growth::checked_properties;
 use crate::checks::heartbeats::{check_heartbeat_responses, check_local_rejections};
 use crate::load::{commands, enterprise_cycle};
 use crate::simulation::event_queue::MILLIS;
@@ -154,12 +154,12 @@ impl Simulation {
                 Ok(())
             }
             OperationKind::Write(command) => {
-                let grows = is_proposed_as_growing(&command)?;
+                let properties = checked_properties(&command)?;
                 check_local_rejections(&command, &process.machine.machine().view())?;
 
                 let first = process.new_proposals.is_empty();
                 let whose = (replica_id(node), replica.incarnation);
-                let Some(request) = process.add_proposal(id, whose, command, grows) else {
+                let Some(request) = process.add_proposal(id, whose, command, properties) else {
                     self.finish_operation(id, OperationOutcome::NotDone);
                     return Ok(());
                 };

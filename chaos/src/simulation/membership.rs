@@ -5,6 +5,7 @@
 //! keeps its replica id. One with a wiped disk never runs again; a spare machine replaces it under
 //! its name.
 
+use muster_cluster::core::CommandProperties;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -258,7 +259,7 @@ impl Simulation {
             sequence,
             lowest_pending,
             payload,
-            grows_state: false,
+            properties: CommandProperties::default(),
         });
         self.schedule_process_event(node, 0, ProcessEvent::Propose);
     }

@@ -1,5 +1,6 @@
 //! One replica: its persistent parts, and its current process.
 
+use muster_cluster::core::CommandProperties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -211,14 +212,14 @@ impl Process {
         operation: u64,
         (replica, incarnation): (ReplicaId, u64),
         command: Bytes,
-        grows: bool,
+        properties: CommandProperties,
     ) -> Option<RequestId> {
         let admitted = self.proposals.admit(command.len()).ok()?;
         let AdmittedProposal { sequence, lowest_pending, result: told } = admitted;
         let request = RequestId { replica, incarnation, sequence };
         self.writes.insert(sequence, PendingOperation { operation, response: told });
         let payload = Payload::Command(command);
-        self.new_proposals.push(Proposal { sequence, lowest_pending, payload, grows_state: grows });
+        self.new_proposals.push(Proposal { sequence, lowest_pending, payload, properties });
         Some(request)
     }
 

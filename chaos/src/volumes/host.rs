@@ -1,5 +1,6 @@
 //! One machine with its disk, and the process that runs there.
 
+use muster_cluster::core::CommandProperties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -226,7 +227,12 @@ impl Process {
     fn submit(&mut self, payload: Payload) -> u64 {
         self.sequence += 1;
         let sequence = self.sequence;
-        let proposal = Proposal { sequence, lowest_pending: 0, payload, grows_state: false };
+        let proposal = Proposal {
+            sequence,
+            lowest_pending: 0,
+            payload,
+            properties: CommandProperties::default(),
+        };
         self.inbox.push(Input::Propose(vec![proposal]));
         sequence
     }

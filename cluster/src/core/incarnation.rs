@@ -136,7 +136,7 @@ impl Core {
     }
 
     fn encode(&mut self, proposal: Proposal) -> EncodedProposal {
-        let Proposal { sequence, lowest_pending, payload, grows_state } = proposal;
+        let Proposal { sequence, lowest_pending, payload, properties } = proposal;
         let own = &mut self.incarnation;
         own.last_sequence = own.last_sequence.max(sequence);
 
@@ -148,7 +148,7 @@ impl Core {
             }
         };
         let is_membership_request = envelope.is_membership_request();
-        EncodedProposal { sequence, data: envelope.write(), is_membership_request, grows_state }
+        EncodedProposal { sequence, data: envelope.write(), is_membership_request, properties }
     }
 
     /// Ends the proposals that these committed entries carry, and returns the indexes of their entries.

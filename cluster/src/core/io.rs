@@ -117,8 +117,16 @@ pub struct Proposal {
     /// No request of this process with a smaller sequence number waits for its response.
     pub lowest_pending: u64,
     pub payload: Payload,
+    pub properties: CommandProperties,
+}
+
+/// What the group must know about a command, which it cannot read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommandProperties {
     /// It lets the state grow: a leader with little free disk space rejects it.
     pub grows_state: bool,
+    /// Nobody but its sender waits for it, so other replicas may apply it a heartbeat interval later.
+    pub is_routine: bool,
 }
 
 #[derive(Clone, Debug)]

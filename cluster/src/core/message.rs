@@ -100,10 +100,12 @@ pub struct Forward {
     /// Incarnation of the sender's process, returned in the response.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
-    /// For each envelope, whether it lets the state grow and is sent for the first time. Older
-    /// releases leave this empty.
+    /// For each envelope, whether it lets the state grow and is sent for the first time.
     #[prost(bool, repeated, tag = "4")]
     pub growing: Vec<bool>,
+    /// Whether all envelopes are [routine](super::CommandProperties::is_routine).
+    #[prost(bool, tag = "5")]
+    pub is_routine: bool,
 }
 
 /// Whether the receiver of a [`Forward`] appended the proposals.

@@ -19,6 +19,7 @@
 mod append_probes;
 mod append_window;
 mod clock;
+mod commit_notices;
 mod config;
 mod contacts;
 mod formats;
@@ -56,11 +57,12 @@ pub use append_window::APPEND_WINDOW_BYTES;
 use append_window::AppendWindows;
 use bytes::Bytes;
 use clock::GroupClock;
+use commit_notices::CommitNotices;
 pub use config::{CoreConfig, MembershipPolicy, SnapshotPolicy};
 pub use contacts::Contact;
 use contacts::Contacts;
 use incarnation::Incarnation;
-pub use io::{Input, Leadership, Output, Payload, Proposal, RaftRole};
+pub use io::{CommandProperties, Input, Leadership, Output, Payload, Proposal, RaftRole};
 use longer_log::LongerLog;
 use membership::MembershipState;
 pub use membership::last_conf;
@@ -168,6 +170,7 @@ pub struct Core {
     campaigns_at_last_leader: u64,
     writes: PendingWrites,
     append_windows: AppendWindows,
+    commit_notices: CommitNotices,
     incarnation: Incarnation,
     proposals: ProposalQueue,
     reads: ReadQueue,
@@ -227,6 +230,7 @@ impl Core {
                 node.raft.raft_log.committed,
             ),
             append_windows: AppendWindows::new(config.append_window_bytes),
+            commit_notices: CommitNotices::default(),
             incarnation: Incarnation::new(config.incarnation),
             proposals,
             reads: ReadQueue::new(&config),
@@ -374,6 +378,7 @@ impl Core {
             self.is_overloaded() || self.membership.own_removal.is_some() || lacks_log_time;
         let mut input = proposals::FlushInput {
             node: &mut self.node,
+            commit_notices: &mut self.commit_notices,
             now,
             tick: self.ticks,
             is_overloaded,
@@ -387,6 +392,7 @@ impl Core {
         }
         let timeout = self.heartbeat_ticks() * 2;
         self.reads.flush(&mut self.node, self.ticks, timeout);
+        self.commit_notices.flush(&mut self.node.raft);
     }
 
     fn tick(&mut self, out: &mut Vec<Output>) {
@@ -582,6 +588,8 @@ fn raft_config(config: &CoreConfig, applied: u64) -> raft::Config {
         max_election_tick: RAFT_ELECTION_UNITS * 2,
         // Batching could exceed the maximum frame size; proposals are merged before.
         batch_append: false,
+        // See `commit_notices`.
+        skip_bcast_commit: true,
         max_uncommitted_size: 64 << 20,
         max_committed_size_per_ready: 4 << 20,
         ..raft::Config::default()

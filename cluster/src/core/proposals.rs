@@ -8,7 +8,8 @@ use muster_hooks::{buggify, mutant};
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, StateRole};
 
-use super::io::Output;
+use super::commit_notices::CommitNotices;
+use super::io::{CommandProperties, Output};
 use super::message::{Forward, ForwardResponse, Kind};
 use super::raft_storage::RaftStorage;
 use crate::client_sessions::{self, Envelope};
@@ -23,10 +24,9 @@ pub(super) struct EncodedProposal {
     /// The encoded [`Envelope`] for the log.
     pub(super) data: Bytes,
     pub(super) is_membership_request: bool,
-    pub(super) grows_state: bool,
+    pub(super) properties: CommandProperties,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct PendingProposal {
     data: Bytes,
     appended: bool,
@@ -35,14 +35,14 @@ struct PendingProposal {
     accepted_term: u64,
     sent_at: u64,
     is_membership_request: bool,
-    grows_state: bool,
+    properties: CommandProperties,
     /// The proposal is appended at one index of the log or not at all.
     is_conditional: bool,
 }
 
 impl PendingProposal {
     fn new(proposal: EncodedProposal) -> Self {
-        let EncodedProposal { data, is_membership_request, grows_state, .. } = proposal;
+        let EncodedProposal { data, is_membership_request, properties, .. } = proposal;
         Self {
             data,
             appended: false,
@@ -50,7 +50,7 @@ impl PendingProposal {
             accepted_term: 0,
             sent_at: 0,
             is_membership_request,
-            grows_state,
+            properties,
             is_conditional: false,
         }
     }
@@ -71,7 +71,7 @@ impl PendingProposal {
     /// Whether a leader with little free disk space rejects it. Proposals that may already be in a
     /// log are accepted, because they may still be committed.
     fn is_rejected_when_low(&self) -> bool {
-        self.grows_state && !self.may_be_appended()
+        self.properties.grows_state && !self.may_be_appended()
     }
 }
 
@@ -86,6 +86,7 @@ struct ForwardedProposal {
     data: Bytes,
     is_membership_request: bool,
     is_rejected_when_low: bool,
+    is_routine: bool,
 }
 
 /// What a replica did with a batch that was forwarded to it.
@@ -134,6 +135,7 @@ pub(super) struct ProposalQueue {
 
 pub(super) struct FlushInput<'a> {
     pub(super) node: &'a mut RawNode<RaftStorage>,
+    pub(super) commit_notices: &'a mut CommitNotices,
     pub(super) now: Timestamp,
     pub(super) tick: u64,
     pub(super) is_overloaded: bool,
@@ -198,7 +200,7 @@ impl ProposalQueue {
     }
 
     pub(super) fn add_forwarded(&mut self, from: ReplicaId, forward: Forward) {
-        let Forward { sequences, envelopes, incarnation, growing } = forward;
+        let Forward { sequences, envelopes, incarnation, growing, is_routine } = forward;
         if sequences.len() != envelopes.len() || sequences.len() != growing.len() {
             return;
         }
@@ -212,6 +214,7 @@ impl ProposalQueue {
                 data,
                 is_membership_request,
                 is_rejected_when_low,
+                is_routine,
             })
         });
         if let Some(proposals) = proposals.collect() {
@@ -337,6 +340,7 @@ impl ProposalQueue {
         let next_stamp = first_stamp + entries.len() as u64;
 
         let term = input.node.raft.term;
+        let first_index = input.node.raft.raft_log.last_index() + 1;
         let is_accepted = entries.is_empty() || propose_entries(input.node, entries);
         if !is_accepted {
             self.respond_to_forwarded(term, ForwardOutcome::NotAppended, out);
@@ -345,6 +349,7 @@ impl ProposalQueue {
             return;
         }
 
+        self.note_routine_entries(first_index, input);
         self.respond_to_forwarded(term, ForwardOutcome::Appended, out);
         self.newest_timestamp = next_stamp - 1;
         for sequence in std::mem::take(&mut self.queue) {
@@ -376,6 +381,22 @@ impl ProposalQueue {
         entries
     }
 
+    /// Takes the proposals in the order of [`Self::stamped_entries`].
+    fn note_routine_entries(&self, first_index: u64, input: &mut FlushInput<'_>) {
+        let me = ReplicaId(input.node.raft.id);
+        let local = self.queue.iter().filter_map(|sequence| self.pending.get(sequence));
+        let local = local.map(|proposal| (me, proposal.properties.is_routine));
+        let forwarded = self.forwarded.iter().flat_map(|batch| {
+            batch.proposals.iter().map(|proposal| (batch.from, proposal.is_routine))
+        });
+
+        for (index, (proposer, is_routine)) in (first_index..).zip(local.chain(forwarded)) {
+            if is_routine {
+                input.commit_notices.add_routine(index, proposer);
+            }
+        }
+    }
+
     fn drop_conditional(&mut self, out: &mut Vec<Output>) {
         let pending = &mut self.pending;
         self.queue.retain(|sequence| {
@@ -390,7 +411,8 @@ impl ProposalQueue {
     }
 
     fn forward(&mut self, leader: ReplicaId, input: &FlushInput<'_>, out: &mut Vec<Output>) {
-        let empty = Forward { incarnation: input.incarnation, ..Forward::default() };
+        let empty =
+            Forward { incarnation: input.incarnation, is_routine: true, ..Forward::default() };
         let mut forward = empty.clone();
         let mut bytes = 0;
         for sequence in std::mem::take(&mut self.queue) {
@@ -413,6 +435,7 @@ impl ProposalQueue {
             forward.sequences.push(sequence);
             forward.envelopes.push(proposal.data.clone());
             forward.growing.push(is_rejected_when_low);
+            forward.is_routine &= proposal.properties.is_routine;
         }
 
         if !forward.sequences.is_empty() {

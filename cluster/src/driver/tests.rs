@@ -1,5 +1,6 @@
 //! Tests with several replicas in one process, with real sockets and files.
 
+use crate::group::CommandProperties;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -210,7 +211,7 @@ fn command(text: &str) -> Bytes {
 async fn write(group: &Group<CommandCounter>, text: &str) -> Applied {
     let deadline = deadline();
     loop {
-        match group.propose(command(text), deadline).await {
+        match group.propose(command(text), CommandProperties::default(), deadline).await {
             Err(ProposeError::NotDone(NotDone::NoLeader)) if Instant::now() < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
@@ -278,7 +279,8 @@ async fn a_shutdown_transfers_leadership() {
     let (group, end) = party.groups.remove(&leader).unwrap();
     group.shutdown().await;
     assert_eq!(end.await.exit_code, 0);
-    let refused = group.propose(command("two"), deadline()).await.unwrap_err();
+    let refused =
+        group.propose(command("two"), CommandProperties::default(), deadline()).await.unwrap_err();
     assert_eq!(refused, ProposeError::NotDone(NotDone::Stopping));
     let next = party.leader().await;
     assert_ne!(next, leader);
@@ -317,7 +319,7 @@ async fn without_a_quorum_proposals_and_reads_fail() {
     until(async || group.status().leader.is_none().then_some(())).await;
     let refused = until(async || {
         let deadline = Instant::now() + Duration::from_millis(50);
-        match group.propose(command("alone"), deadline).await {
+        match group.propose(command("alone"), CommandProperties::default(), deadline).await {
             Err(ProposeError::NotDone(reason)) => Some(reason),
             _ => None,
         }
@@ -332,8 +334,10 @@ async fn pitfall19_a_panic_in_the_state_machine_stops_the_replica() {
     let mut party = GroupFixture::new(1, SnapshotPolicy::default()).await;
     let leader = party.leader().await;
     let (group, end) = party.groups.remove(&leader).unwrap();
-    group.propose(command("fine"), deadline()).await.unwrap();
-    assert!(group.propose(command("panic"), deadline()).await.is_err());
+    group.propose(command("fine"), CommandProperties::default(), deadline()).await.unwrap();
+    assert!(
+        group.propose(command("panic"), CommandProperties::default(), deadline()).await.is_err()
+    );
     assert_eq!(end.await.exit_code, 70);
 }
 
@@ -408,7 +412,14 @@ async fn a_group_grows_to_three_and_shrinks_to_one_under_load() {
     let load = tokio::spawn(async move {
         let mut written = 0;
         while written < 20_000 {
-            match busy.propose(command(&format!("load {written}")), deadline()).await {
+            match busy
+                .propose(
+                    command(&format!("load {written}")),
+                    CommandProperties::default(),
+                    deadline(),
+                )
+                .await
+            {
                 Ok(applied) => assert_eq!(applied.reply, "1"),
                 Err(ProposeError::MayBeDone(_) | ProposeError::NotDone(NotDone::Stopping)) => break,
                 Err(ProposeError::NotDone(_)) => {
@@ -513,7 +524,10 @@ async fn proposals_and_reads_do_not_wait_for_a_tick() {
             tokio::spawn(async move {
                 for number in 0..100 {
                     let text = format!("{client}.{number}");
-                    group.propose(command(&text), deadline).await.unwrap();
+                    group
+                        .propose(command(&text), CommandProperties::default(), deadline)
+                        .await
+                        .unwrap();
                     let read = group.read(deadline).await.unwrap();
                     assert!(read.view.contains_key(text.as_bytes()));
                 }

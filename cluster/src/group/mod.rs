@@ -39,7 +39,7 @@ pub use errors::{
 pub use membership::{MembershipError, MembershipTimers};
 pub use peer_status::PeerStatus;
 
-pub use crate::core::{NotReady, PromotionBlocker, RaftRole, SnapshotPolicy};
+pub use crate::core::{CommandProperties, NotReady, PromotionBlocker, RaftRole, SnapshotPolicy};
 pub use crate::driver::{EXIT_REMOVED, ReplicaExit};
 pub use crate::pending::MAX_COMMAND_BYTES;
 
@@ -199,13 +199,6 @@ impl Future for GroupExit {
     }
 }
 
-/// Whether a proposal adds data to the state. A leader with little free disk space rejects it then.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Growth {
-    AddsData,
-    None,
-}
-
 /// A running replica; a cheap clone. It stops when the last clone is dropped.
 pub struct Group<M: StateMachine> {
     inner: Arc<GroupInner<M>>,
@@ -236,23 +229,17 @@ impl<M: StateMachine> Group<M> {
         Ok((Self { inner: Arc::new(inner) }, end))
     }
 
-    /// Like [`Group::propose`], for a command that adds data: rejected earlier, when the disk of
-    /// the leader is low but not full.
-    pub async fn propose_growing(
-        &self,
-        command: Bytes,
-        deadline: Instant,
-    ) -> Result<Applied, ProposeError> {
-        self.propose_with_metrics(command, Growth::AddsData, deadline).await
-    }
-
     /// Commits and applies `command` exactly once. Returns the response of the state machine.
     pub async fn propose(
         &self,
         command: Bytes,
+        properties: CommandProperties,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        self.propose_with_metrics(command, Growth::None, deadline).await
+        let start = Instant::now();
+        let result = self.propose_inner(command, properties, deadline).await;
+        count_proposal("command", start, &result);
+        result
     }
 
     /// Like [`Group::propose`], but only if this replica leads and the log has no entry after
@@ -266,20 +253,8 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<Applied, ProposeError> {
         let start = Instant::now();
         let input = |proposal| Input::ProposeConditional { after, proposal };
-        let result =
-            self.submit(Payload::Command(command), input, Growth::AddsData, deadline).await;
-        count_proposal("command", start, &result);
-        result
-    }
-
-    async fn propose_with_metrics(
-        &self,
-        command: Bytes,
-        growth: Growth,
-        deadline: Instant,
-    ) -> Result<Applied, ProposeError> {
-        let start = Instant::now();
-        let result = self.propose_inner(command, growth, deadline).await;
+        let properties = CommandProperties { grows_state: true, is_routine: false };
+        let result = self.submit(Payload::Command(command), input, properties, deadline).await;
         count_proposal("command", start, &result);
         result
     }
@@ -287,7 +262,7 @@ impl<M: StateMachine> Group<M> {
     async fn propose_inner(
         &self,
         command: Bytes,
-        growth: Growth,
+        properties: CommandProperties,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let shared = &self.inner.shared;
@@ -302,7 +277,7 @@ impl<M: StateMachine> Group<M> {
         if leads && shared.disk_full.load(Ordering::Relaxed) {
             return Err(ProposeError::NotDone(NotDone::DiskFull));
         }
-        self.submit(Payload::Command(command), propose, growth, deadline).await
+        self.submit(Payload::Command(command), propose, properties, deadline).await
     }
 
     /// Membership requests are accepted even if the disk is full, as they may solve the problem.
@@ -315,7 +290,8 @@ impl<M: StateMachine> Group<M> {
         let result = if self.inner.shared.leaderless.load(Ordering::Relaxed) {
             Err(ProposeError::NotDone(NotDone::NoLeader))
         } else {
-            self.submit(Payload::MembershipRequest(request), propose, Growth::None, deadline).await
+            let request = Payload::MembershipRequest(request);
+            self.submit(request, propose, CommandProperties::default(), deadline).await
         };
         count_proposal("wish", start, &result);
         result
@@ -325,7 +301,7 @@ impl<M: StateMachine> Group<M> {
         &self,
         payload: Payload,
         input: impl FnOnce(Proposal) -> Input,
-        growth: Growth,
+        properties: CommandProperties,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let shared = &self.inner.shared;
@@ -333,9 +309,8 @@ impl<M: StateMachine> Group<M> {
             shared.proposals.admit(payload.bytes().len()).map_err(ProposeError::NotDone)?;
         let sequence = admitted.sequence;
         let lowest_pending = admitted.lowest_pending;
-        let grows_state = growth == Growth::AddsData;
         let mut guard = ProposalGuard { shared, sequence, is_pending: true };
-        shared.submit([input(Proposal { sequence, lowest_pending, payload, grows_state })]);
+        shared.submit([input(Proposal { sequence, lowest_pending, payload, properties })]);
 
         let mut receiver = admitted.result;
         if let Ok(result) = timeout_at(deadline, &mut receiver).await {

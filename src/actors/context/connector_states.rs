@@ -164,7 +164,10 @@ impl ConnectorStates {
 
         let is_same_error = error.is_some() && error == previous_error;
         let entry = Entry {
-            evidence: previous.filter(|_| is_same_error).map_or_default(|it| it.evidence),
+            evidence: match previous {
+                Some(previous) if is_same_error => previous.evidence,
+                Some(_) | None => Evidence::None,
+            },
             version: connector.version,
             since: Instant::now(),
             // One more check follows soon, so that a moment's failure has no consequences.

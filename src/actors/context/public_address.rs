@@ -36,7 +36,10 @@ impl ServerContext {
 
     /// `None` without a public address. A drill has that of the real group, and leaves it alone.
     pub async fn probe_public_address(&self) -> Option<PublicAddressProbe> {
-        let address = self.public_address().filter(|_| !self.config.drill)?;
+        if self.config.drill {
+            return None;
+        }
+        let address = self.public_address()?;
         let probes = probe::all(&address).await;
         let server_id = self.reader.with_local(|state| state.server().cluster_id.clone());
         Some(PublicAddressProbe { address, probes, server_id })

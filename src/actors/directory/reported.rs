@@ -96,8 +96,11 @@ impl ReportedCache {
                 of_fleet.lacks_cluster = true;
                 continue;
             };
-            let unchanged = earlier.remove(id).filter(|_| decoded.digests.get(id) == Some(digest));
-            let of_cluster = unchanged.unwrap_or_else(|| Reported::of_cluster(&report.facts()));
+            let is_unchanged = decoded.digests.get(id) == Some(digest);
+            let of_cluster = match earlier.remove(id) {
+                Some(known) if is_unchanged => known,
+                Some(_) | None => Reported::of_cluster(&report.facts()),
+            };
             of_fleet.add(&of_cluster);
             decoded.by_cluster.insert(id.clone(), of_cluster);
         }

@@ -80,7 +80,9 @@ impl QuorumWatch {
             if has_quorum && !self.unresolved.is_empty() {
                 self.resolve(server).await;
                 self.next_attempt = Some(Instant::now() + server.delays().retry());
-            } else if let Some(reachability) = reachability.filter(|_| self.is_due(server, now)) {
+            } else if let Some(reachability) = reachability
+                && self.is_due(server, now)
+            {
                 self.raise(server, &reachability).await;
                 self.next_attempt = Some(Instant::now() + server.delays().retry());
             }

@@ -313,7 +313,8 @@ impl Manager {
         let now = self.now_for_policies().await?;
         let lock_changes: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
-        let (access_request, withdrawals) = (response.access, response.withdrawals.clone());
+        let access_request = response.access;
+        let withdrawals = response.withdrawals.clone();
         let stored = self.change(|record| record.receive(response, now)).await;
         self.note_result(Task::Store, &stored);
         stored?;

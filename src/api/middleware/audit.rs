@@ -182,7 +182,7 @@ fn needed_record(
             None => (code_name(code), String::new()),
         },
     };
-    let target = origin.target().filter(|_| !refusal.is_empty() && !is_wrong_secret);
+    let target = if !refusal.is_empty() && !is_wrong_secret { origin.target() } else { None };
     Some(call_record(origin, token, refusal, target.map_or(resource, str::to_owned)))
 }
 

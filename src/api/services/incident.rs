@@ -259,10 +259,11 @@ fn incident_message(
         labels: incident.labels.iter().map(|it| (it.key.clone(), it.value.clone())).collect(),
         reported_labels: incident.reported_labels.clone(),
         last_seen: incident.last_worked().and_then(LogTime::to_proto),
-        outage_seconds: incident
-            .resolution()
-            .filter(|_| incident.kind == IncidentKind::ClusterUnheard)
-            .map(|end| end.duration.as_secs()),
+        outage_seconds: if incident.kind == IncidentKind::ClusterUnheard {
+            incident.resolution().map(|end| end.duration.as_secs())
+        } else {
+            None
+        },
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
             time: it.time.to_proto(),
@@ -324,7 +325,7 @@ fn timeline(incident: &Incident, cluster: Option<&Cluster>) -> Vec<IncidentTimel
             .push((time, IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }));
     };
 
-    let cluster = cluster.filter(|_| incident.kind == IncidentKind::ClusterUnheard);
+    let cluster = if incident.kind == IncidentKind::ClusterUnheard { cluster } else { None };
     for periods in cluster.into_iter().flat_map(|it| it.health.timeline().outages()) {
         let Some(first) = periods.iter().find(|it| Liveness::of(it) != Liveness::Excused) else {
             continue;

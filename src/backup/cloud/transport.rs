@@ -140,10 +140,11 @@ impl Transport {
     fn failure(&self, error: reqwest::Error) -> HttpError {
         let prefix = self.cloud.variable_prefix();
         let ca = self.cloud.ca_variable();
-        let proxy = error
-            .url()
-            .filter(|_| !self.is_metadata)
-            .and_then(muster_base::net::proxy::name_for_url);
+        let proxy = if self.is_metadata {
+            None
+        } else {
+            error.url().and_then(muster_base::net::proxy::name_for_url)
+        };
         let mut text = if let Some(reason) = certificate_error(&error) {
             format!("the certificate is not trusted: {reason}; add its CA with {ca}")
         } else if self.is_metadata {

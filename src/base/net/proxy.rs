@@ -106,7 +106,7 @@ impl Exception {
         let entry = entry.trim();
         // An IPv6 address has colons of its own.
         let is_address = entry.parse::<IpAddr>().is_ok();
-        let split = entry.rsplit_once(':').filter(|_| !is_address);
+        let split = if is_address { None } else { entry.rsplit_once(':') };
         let (host, port) = match split.map(|(host, port)| (host, port.parse())) {
             Some((host, Ok(port))) => (host, Some(port)),
             Some((_, Err(_))) | None => (entry, None),

@@ -158,7 +158,10 @@ impl<K: Kind> AnySection for Section<K> {
     }
 
     fn location(&self, kind: &str, name: &str) -> Option<&SourceLocation> {
-        self.0.get(name).filter(|_| kind == K::NOUN).map(|(_, location)| location)
+        if kind != K::NOUN {
+            return None;
+        }
+        self.0.get(name).map(|(_, location)| location)
     }
 }
 

@@ -161,7 +161,8 @@ impl Verify {
             else {
                 return Err(Failure::new(what).cause(text).exit(Exit::Damaged));
             };
-            let (first, time) = (restore.sequence, clock::rfc3339(restore.time_us));
+            let first = restore.sequence;
+            let time = clock::rfc3339(restore.time_us);
             return Err(Failure::new(format!("the log was restored before {time}, and has other records from {first} on"))
                 .cause(text)
                 .hint("if you noted the record before that restore, this explains it; otherwise the log was modified")

@@ -243,7 +243,7 @@ fn show_changes(response: &SetAttributesResponse) {
 
 fn settings(cluster: &Cluster) -> Settings {
     let interval =
-        cluster.interval.filter(|_| cluster.interval_source == IntervalSource::Configured);
+        if cluster.interval_source == IntervalSource::Configured { cluster.interval } else { None };
     vec![
         ("region", cluster.region.clone()),
         ("tier", cluster.tier.clone()),

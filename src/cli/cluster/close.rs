@@ -62,7 +62,8 @@ fn plan_text(plan: &WithdrawRolesResponse) -> String {
     let lines = DEFAULT_ROLES.into_iter().filter_map(|default| {
         let rows = plan.rows.iter().filter(|row| row.role == default.role);
         let ids: Vec<&str> = rows.map(|row| row.cluster.as_str()).collect();
-        let (role, resource) = (default.role, default.resource_text());
+        let role = default.role;
+        let resource = default.resource_text();
         (!ids.is_empty()).then(|| {
             format!("take {role} on {resource} from all users in: {}", escape(&ids.join(", ")))
         })

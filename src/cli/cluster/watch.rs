@@ -35,7 +35,7 @@ const REMOVED: &str = "deleted, or does not match any more";
 
 pub(super) async fn run(list: &List, invocation: &Invocation) -> Result<(), Failure> {
     let is_table = matches!(list.output, FleetFormat::Table | FleetFormat::Wide);
-    let screen = ScreenSize::of_terminal().filter(|_| is_table);
+    let screen = if is_table { ScreenSize::of_terminal() } else { None };
     if let Some(size) = screen
         && output::stream(&size.scroll())?.is_break()
     {

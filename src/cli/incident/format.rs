@@ -38,7 +38,7 @@ pub(super) fn format_list(list: &IncidentList) -> String {
 
 /// The title of an incident about Muster, which names its subject.
 fn own_title(incident: &Incident) -> Option<&String> {
-    incident.title.as_ref().filter(|_| !incident.is_about_cluster())
+    if incident.is_about_cluster() { None } else { incident.title.as_ref() }
 }
 
 fn problem_text(incident: &Incident) -> String {
@@ -109,7 +109,7 @@ fn property_lines(
         lines.push(("problem", incident.message.clone()));
         lines.push((
             "last worked",
-            with_age(incident.last_seen.as_ref().filter(|_| !incident.works_again)),
+            with_age(if incident.works_again { None } else { incident.last_seen.as_ref() }),
         ));
     }
     lines.push(("alert", incident.alert.clone()));

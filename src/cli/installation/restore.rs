@@ -33,8 +33,12 @@ impl RestoreFlags {
     /// The replica has another working directory, so a file gets its absolute path.
     fn backup(&self) -> Option<String> {
         let backup = self.restore.as_ref()?;
-        let file = std::path::absolute(backup).ok().filter(|_| Path::new(backup).is_file());
-        Some(file.map_or_else(|| backup.clone(), |file| file.display().to_string()))
+        if Path::new(backup).is_file()
+            && let Ok(file) = std::path::absolute(backup)
+        {
+            return Some(file.display().to_string());
+        }
+        Some(backup.clone())
     }
 
     fn switches(&self) -> impl Iterator<Item = &'static str> + use<> {

@@ -224,7 +224,7 @@ impl Target {
         if bundle.files.contains_key(ENVIRONMENT) {
             bundle.add(ENVIRONMENT, environment::for_systemd(&bundle.text(ENVIRONMENT))?);
         }
-        // A bundle of a release before 0.6.0 has no revision.
+        // A missing file would leave the revision of the previous bundle on the host.
         bundle.files.entry(revisions::FILE.to_owned()).or_default();
         if self.owner.is_none() {
             let mut text = bundle.text(SETTINGS);

@@ -98,7 +98,7 @@ impl NewSettings {
 
     pub(crate) fn of(settings: &Settings) -> NewSettings {
         let environment = PachydermEnvironment::read(settings);
-        let audit = settings.audit().filter(|_| !settings.is_partial());
+        let audit = if settings.is_partial() { None } else { settings.audit() };
         NewSettings {
             has_unknown_connectors: environment.identity.connectors.is_none()
                 && settings.has_file_for("IDP_CONNECTORS"),

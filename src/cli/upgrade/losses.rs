@@ -87,7 +87,8 @@ fn connectors(state: &State, settings: &NewSettings, is_owned: bool) -> Vec<Loss
     for stored in state.identity().connectors().iter() {
         let accounts = state.accounts().accounts_at(&stored.id).count();
         if kept().all(|id| *id != stored.id) && (accounts > 0 || !is_owned) {
-            let (id, is_certain) = (stored.id.clone(), wanted.is_some());
+            let id = stored.id.clone();
+            let is_certain = wanted.is_some();
             losses.push(Loss::Connector { id, accounts, is_certain });
         }
     }
@@ -111,7 +112,8 @@ fn clients(state: &State, settings: &NewSettings) -> Vec<Loss> {
 }
 
 fn audit_records(state: &State, settings: &NewSettings) -> Option<Loss> {
-    let (stored, wanted) = (state.audit().retention(), settings.audit?);
+    let stored = state.audit().retention();
+    let wanted = settings.audit?;
     let mut count = 0;
     if wanted.seconds < stored.seconds {
         let now: LogTime = state.time();

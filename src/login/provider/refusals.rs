@@ -170,6 +170,7 @@ impl Provider {
 }
 
 fn refusal(account: AccountRef<'_>, email: &str, reason: &str) -> RecordRefusal {
-    let (email, reason) = (email.to_owned(), reason.to_owned());
+    let email = email.to_owned();
+    let reason = reason.to_owned();
     RecordRefusal { account: Some(account.to_id()), email, reason, is_heir: false }
 }

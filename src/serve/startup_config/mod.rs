@@ -125,7 +125,7 @@ impl StartupConfig {
             let mut due = self.due(&state, &votes);
             if !plan.may_write {
                 // A leaked token must end even while another file has an error.
-                let root_token = due.root_token.filter(|_| self.was_accepted);
+                let root_token = if self.was_accepted { due.root_token } else { None };
                 due = PachydermEnvironment { root_token, ..PachydermEnvironment::default() };
             }
             let rejected = write::environment(self.server, &due).await;

@@ -29,7 +29,10 @@ const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
 /// Stores the server's IDs and the audit log's retention. `may_apply` takes the name of a setting.
 pub(super) async fn settings(server: &'static ServerContext, may_apply: impl Fn(&str) -> bool) {
-    let deployment_id = server.config.deployment_id.as_ref().filter(|_| may_apply("deployment-id"));
+    let deployment_id = match &server.config.deployment_id {
+        Some(id) if may_apply("deployment-id") => Some(id),
+        Some(_) | None => None,
+    };
     let configured = retry_until_decided("the server's ids", || apply_ids(server, deployment_id));
     if let Err(error) = configured.await {
         tracing::error!(error = error_text(error), "cannot set the cluster id and deployment id");

@@ -44,8 +44,9 @@ impl ChainRecords {
 
     /// The newest records, at least [`NEWEST_MIN`] if there are that many, newest first.
     pub(super) fn recent(&self) -> impl Iterator<Item = &AuditRecord> {
-        let oldest = self.oldest.iter().filter(|_| self.blocks.is_empty());
-        oldest.chain(&self.newest).rev().map(AsRef::as_ref)
+        // Blocks lie between the oldest and the newest records.
+        let adjacent = if self.blocks.is_empty() { self.oldest.len() } else { 0 };
+        self.oldest.iter().take(adjacent).chain(&self.newest).rev().map(AsRef::as_ref)
     }
 
     /// The records from this position on.

@@ -235,10 +235,10 @@ impl AuditLog {
         policy: RecordPolicy,
         changes: Option<Vec<RoleChange>>,
     ) {
-        let Some(changes) =
-            changes.filter(|_| at.has(Feature::AuditedRoles) && policy == RecordPolicy::Always)
-        else {
-            return self.record_success(at, event, policy);
+        let lists_changes = at.has(Feature::AuditedRoles) && policy == RecordPolicy::Always;
+        let changes = match changes {
+            Some(changes) if lists_changes => changes,
+            Some(_) | None => return self.record_success(at, event, policy),
         };
         for roles in role_changes::for_records(changes) {
             self.record_success(at, AuditRecord { roles: Some(roles), ..event.clone() }, policy);
@@ -247,7 +247,8 @@ impl AuditLog {
 
     /// The record that the log entry with this index has written first, if the chain still has it.
     pub fn of_entry(&self, index: u64) -> Option<Arc<AuditRecord>> {
-        let (mut low, mut high) = (self.anchor.sequence + 1, self.last().sequence + 1);
+        let mut low = self.anchor.sequence + 1;
+        let mut high = self.last().sequence + 1;
         while low < high {
             let middle = low.midpoint(high);
             if self.get(middle)?.index < index { low = middle + 1 } else { high = middle }

@@ -247,7 +247,8 @@ impl ReplicatedCommand for SubmitAccess {
 
         // The decoded bytes would keep the whole buffer of the log in memory.
         part.facts = part.facts.to_vec().into();
-        let (cluster, management) = (part.cluster.clone(), &mut state.management);
+        let cluster = part.cluster.clone();
+        let management = &mut state.management;
         let is_recorded = part.is_last && management.history.started().is_some();
         let old = if is_recorded {
             management.access_reports.get(&cluster).map(AccessReport::facts)

@@ -222,6 +222,7 @@ impl ReplicatedCommand for RecordSyncs {
     /// Agents must be able to confirm locks when a disk is nearly full. The growth is bounded,
     /// because each cluster has only one report.
     const GROWS_STATE: bool = false;
+    const IS_ROUTINE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         None

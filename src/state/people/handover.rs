@@ -56,9 +56,10 @@ impl PeopleHandler<'_> {
         let connector = AccountRef::of_row(&account).connector.to_owned();
         self.identity.sign_ins.accounts.set(account);
 
-        let Some(previous) = previous.filter(|_| self.entry.has(Feature::RoleWithdrawals)) else {
+        if !self.entry.has(Feature::RoleWithdrawals) {
             return;
-        };
+        }
+        let Some(previous) = previous else { return };
         let holders = self.accounts().holders_of(&previous.email);
         // After a change of the provider, the person's earlier account keeps the address, but is not used.
         let is_replaced = |holder: &Holder<'_>| {

@@ -3,6 +3,7 @@
 //! `identity`, `auth` and `management` each store a part of what a person has. The rules here
 //! change all three together, so that a lock or a revocation misses nothing.
 
+mod adopted_accounts;
 pub mod cluster_clients;
 mod cluster_logins;
 mod derived_groups;

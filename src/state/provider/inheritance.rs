@@ -207,12 +207,13 @@ impl<'a> People<'a> {
 
     fn would_deny_heir(self, email: &str, now: LogTime) -> bool {
         let user = UserName::of_address(email).into_principal();
+        if self.management.is_being_withdrawn(&user) {
+            return true;
+        }
         if let Some(offboarding) = self.management.offboardings.active(&user) {
             let may_be_leaver =
                 self.management.locks().is_locked(&user) && !offboarding.awaits_heir;
-            return may_be_leaver
-                || self.management.is_being_withdrawn(&user)
-                || self.has_roles(email);
+            return may_be_leaver || self.has_roles(email);
         }
         self.management.locks().is_locked(&user) || self.may_have_roles(email, now)
     }

@@ -27,6 +27,7 @@ impl ReplicatedCommand for RecordHeartbeats {
     const RPC: Option<Rpc> = Some(rpcs::LICENSE_HEARTBEAT);
     const SETTING_MAY_OWN: bool = false;
     const GROWS_STATE: bool = false;
+    const IS_ROUTINE: bool = true;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         None

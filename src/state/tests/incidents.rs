@@ -4,13 +4,16 @@ use std::fmt::Write as _;
 
 use muster_log::caller::Who;
 use muster_log::command::Kind;
-use muster_log::{Caller, Command, FleetEventKind, Internal};
+use muster_log::{Caller, Command, FleetEventKind, IncidentKind, Internal};
 use muster_notifications::dispatcher::Dispatcher;
 use muster_notifications::message::{Message, Notice};
 use muster_state::events::Suppression;
 use muster_state::events::kind_name;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State, level};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored, monitored_at};
@@ -158,6 +161,38 @@ fn each_incident_after_a_silence_has_an_event_at_its_own_time() {
 }
 
 #[test]
+fn every_incident_of_an_outage_is_named_by_an_event_that_users_see() {
+    let mut incidents = 0;
+    for seed in 0..12 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut script = "1 add a x secret=s\n1 heartbeat a/s".to_owned();
+        let mut minute = 1;
+        for _ in 0..8 {
+            minute += random.random_range(1..150);
+            let steps = [
+                "heartbeat a/s",
+                "attributes a muted=yes",
+                "attributes a muted=no",
+                "attributes a tier=test",
+                "attributes a tier=production",
+            ];
+            write!(script, "\n{minute} {}", steps.choose(&mut random).unwrap()).unwrap();
+        }
+
+        let state = monitored(&script, minute + 10).state;
+        let events = state.events();
+        let stages = events.of_cluster("a").filter(|it| it.details.outage().is_some());
+        let shown = stages.filter(|it| !events.repeats_outage(it));
+        let named = Vec::from_iter(shown.filter_map(|it| events.with_later_stages(it).incident));
+        let outages = state.incidents().iter().filter(|it| it.kind == IncidentKind::ClusterUnheard);
+        let opened = Vec::from_iter(outages.map(|it| it.id));
+        assert_eq!(named, opened, "{script}");
+        incidents += opened.len();
+    }
+    assert!(incidents >= 10, "{incidents}");
+}
+
+#[test]
 fn a_cluster_that_is_never_heard_is_an_incident() {
     let replica = monitored("1 add a x secret=s\n300 heartbeat a/s", 301);
     assert_eq!(timelines(&replica), ["a Critical: 196 ClusterSilent, 300 ClusterFirstHeartbeat"]);
@@ -258,13 +293,8 @@ fn a_disruption_concerns_a_region_or_the_fleet() {
         }
         let state = monitored_at(level::NEWEST, &script, 5).state;
         let open = |kind| state.incidents().open().filter(move |it| it.kind == kind);
-        assert_eq!(
-            open(muster_log::IncidentKind::FleetDisrupted).count() == 1,
-            is_fleet,
-            "{region}"
-        );
-        let disrupted =
-            open(muster_log::IncidentKind::RegionDisrupted).map(|it| it.subject.as_str());
+        assert_eq!(open(IncidentKind::FleetDisrupted).count() == 1, is_fleet, "{region}");
+        let disrupted = open(IncidentKind::RegionDisrupted).map(|it| it.subject.as_str());
         assert!(is_fleet || disrupted.eq(regions.iter().copied()), "{region}");
     }
 }

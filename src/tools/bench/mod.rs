@@ -7,6 +7,7 @@ use clap::Subcommand;
 use muster_base::net::connection_limits;
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
+use muster_system::saturating_cast;
 use serde::Serialize;
 use tracing::subscriber::NoSubscriber;
 
@@ -16,6 +17,7 @@ mod heartbeat;
 mod load;
 mod lock;
 mod login;
+mod noop;
 mod organization;
 mod reconnect;
 mod session;
@@ -29,6 +31,7 @@ use load::{Load, Measurement};
 pub(crate) enum Bench {
     Heartbeat(heartbeat::Heartbeat),
     Etcd(etcd::Etcd),
+    Noop(noop::Noop),
     Session(session::Session),
     Login(login::Login),
     Lock(lock::Lock),
@@ -41,6 +44,7 @@ impl Bench {
         match self {
             Bench::Heartbeat(bench) => bench.load.threads,
             Bench::Etcd(bench) => bench.load.threads,
+            Bench::Noop(bench) => bench.load.threads,
             Bench::Session(bench) => bench.load.threads,
             Bench::Login(bench) => bench.load.threads,
             Bench::Lock(bench) => bench.load.threads,
@@ -69,6 +73,11 @@ pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
         Bench::Etcd(bench) => {
             let measured = runtime.block_on(bench.measure())?;
             report("etcd put", &bench.load, "keys", bench.keys, &measured)
+        }
+        Bench::Noop(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            let replicas = bench.load.targets.addresses.len();
+            report("no-op", &bench.load, "replicas", saturating_cast(replicas), &measured)
         }
         Bench::Lock(bench) => {
             let measured = runtime.block_on(bench.measure())?;

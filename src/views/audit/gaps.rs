@@ -20,7 +20,7 @@ pub fn gap_of_list(
     let deleted_until = gaps.deleted_until?;
 
     // Without a period, the question reaches as far back as the answer.
-    let oldest = last_page.records.last().filter(|_| last_page.next_page_token > 0);
+    let oldest = if last_page.next_page_token > 0 { last_page.records.last() } else { None };
     let start = since.or_else(|| oldest?.time);
     if start.is_some_and(|start| {
         (start.seconds, start.nanos) > (deleted_until.seconds, deleted_until.nanos)

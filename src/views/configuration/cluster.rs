@@ -57,7 +57,8 @@ impl Cluster {
         let labels = labels.map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
         let is_muted = stored.muted && stored.muted_until.is_none();
         let has_interval = stored.interval_source == IntervalSource::Configured;
-        let interval = stored.interval.filter(|_| has_interval).and_then(|it| it.try_into().ok());
+        let interval =
+            if has_interval { stored.interval.and_then(|it| it.try_into().ok()) } else { None };
         Cluster {
             region: if stored.region_reported { None } else { if_set(stored.region.clone()) },
             tier: if_set(stored.tier.clone()),

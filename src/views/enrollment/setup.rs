@@ -264,6 +264,7 @@ impl ClusterSetup<'_> {
             "# Values for Pachyderm's chart. Add them to yours, or its next upgrade undoes the enrollment.".to_owned(),
             "pachd:".to_owned(),
             "  activateAuth: false".to_owned(),
+            "  # pachd then needs its database dex, also in an external Postgres.".to_owned(),
             "  activateEnterpriseMember: false".to_owned(),
             "  enterpriseLicenseKey: \"\"".to_owned(),
             "  enterpriseLicenseKeySecretName: \"\"".to_owned(),

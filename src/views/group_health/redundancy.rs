@@ -258,7 +258,8 @@ mod tests {
             ("one was evicted before its update", "newer", 500, OLD, Some(400), true),
             ("corrected without the lease", "wrong", 300, Some(151), Some(200), false),
         ] {
-            let (lease, group) = (rollout_of_eu(revision), group([first, second, OLD, OLD, OLD]));
+            let lease = rollout_of_eu(revision);
+            let group = group([first, second, OLD, OLD, OLD]);
             let turns = turns(Some(&lease), &group, LogTime::from_seconds(seconds));
             assert_eq!(
                 turns.lease_for_rollout(&request("us", "new")).is_err(),

@@ -32,7 +32,9 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
     // An edit often leaves the clusters as they are.
     let Step::SetSilence(request) = step else { return None };
     let is_new = !request.update && request.selector.is_some();
-    is_new.then_some("The silence covers no further cluster: check the selector")
+    is_new.then_some(
+        "The silence covers no further cluster: it exists already, or nothing matches its selector",
+    )
 }
 
 fn is_extension(request: &SetSilenceRequest) -> bool {

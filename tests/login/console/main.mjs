@@ -6,6 +6,7 @@ import { chromium } from 'playwright-core';
 
 import { Group, freePorts } from '../replicas.mjs';
 import { runScenarios } from '../scenarios.mjs';
+import { claimScenarios } from './claims.mjs';
 import { commandScenarios } from './commands.mjs';
 import { crawlScenarios } from './crawl.mjs';
 import { dailyScenarios } from './daily.mjs';
@@ -46,6 +47,7 @@ await runScenarios({
   ...repeatScenarios(site),
   ...layoutScenarios(site, pictures),
   ...oneStoryScenarios(site, pictures),
+  ...claimScenarios(site, pictures),
   ...liveScenarios(site),
   // The last of them turns auth off.
   ...guardScenarios(site),

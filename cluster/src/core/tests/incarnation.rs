@@ -25,6 +25,7 @@ fn commit_foreign(group: &mut TestGroup, request: RequestId) {
         envelopes: vec![Envelope::new(request, 1, Bytes::from_static(b"foreign")).write()],
         incarnation: request.incarnation,
         growing: vec![false],
+        is_routine: false,
     };
     let leader = group.leader().unwrap();
     let payload = PeerMessage::payload(Kind::Forward(forward));

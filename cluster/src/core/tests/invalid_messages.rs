@@ -1,5 +1,6 @@
 //! Random messages from peers.
 
+use crate::core::CommandProperties;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -97,7 +98,7 @@ impl MessageGenerator {
                 sequence,
                 lowest_pending: 1,
                 payload: Payload::Command(Bytes::from_static(b"data")),
-                grows_state: false,
+                properties: CommandProperties::default(),
             }]),
         }
     }

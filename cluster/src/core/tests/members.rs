@@ -402,6 +402,7 @@ fn only_members_may_propose() {
         envelopes: vec![envelope],
         incarnation: 1,
         growing: vec![false],
+        is_routine: false,
     };
     let payload = PeerMessage::payload(Kind::Forward(forward));
     let received = Input::Received { from: stranger, payload };

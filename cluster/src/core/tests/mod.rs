@@ -1,6 +1,7 @@
 //! Tests of the core: groups in one thread, assumptions about raft-rs, and invalid messages.
 
 mod append_window;
+mod commit_notices;
 mod incarnation;
 mod invalid_messages;
 mod members;

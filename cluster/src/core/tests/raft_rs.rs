@@ -1,5 +1,6 @@
 //! Cases in which raft-rs, used as documented, loses data, stalls or panics.
 
+use crate::core::CommandProperties;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -56,7 +57,12 @@ fn pitfall03_a_single_voter_sends_nothing_before_its_term_is_persisted() {
     change(&mut core, &ConfChange::AddLearner(ReplicaId(2)));
     let mut out = step(&mut core, Input::Tick);
     let payload = Payload::Command(Bytes::new());
-    let proposal = Proposal { sequence: 1, lowest_pending: 1, payload, grows_state: false };
+    let proposal = Proposal {
+        sequence: 1,
+        lowest_pending: 1,
+        payload,
+        properties: CommandProperties::default(),
+    };
     out.extend(step(&mut core, Input::Propose(vec![proposal])));
     assert_eq!(core.node.raft.state, StateRole::Leader);
     let mut numbers = out.iter().filter_map(|output| match output {

@@ -2,9 +2,12 @@
 
 use super::NO_SNAPSHOTS;
 use super::test_group::TestGroup;
+use crate::core::CommandProperties;
 use crate::core::{Input, Output, RaftRole, SnapshotPolicy};
 use crate::disk::DiskHealth;
 use crate::types::{ClockReading, ReplicaId};
+
+const GROWING: CommandProperties = CommandProperties { grows_state: true, is_routine: false };
 
 #[test]
 fn three_replicas_elect_one_leader_and_replicate() {
@@ -459,13 +462,13 @@ fn a_leader_with_low_disk_space_rejects_growing_proposals_of_all_replicas() {
     group.write(leader, "settle");
     group.health.insert(follower, DiskHealth::Low);
     group.tick();
-    let sequence = group.propose_as(follower, "follower is low", true);
+    let sequence = group.propose_as(follower, "follower is low", GROWING);
     group.until("a response", |group| group.has_response(follower, sequence));
 
     group.health = [(leader, DiskHealth::Low)].into();
     group.tick();
     for id in [leader, follower] {
-        let growth = group.propose_as(id, "growing", true);
+        let growth = group.propose_as(id, "growing", GROWING);
         let other = group.propose(id, "not growing");
         group.until("both responses", |group| {
             group.has_response(id, other) && group.replicas[&id].rejected.contains(&growth)
@@ -474,7 +477,7 @@ fn a_leader_with_low_disk_space_rejects_growing_proposals_of_all_replicas() {
 
     group.health.clear();
     group.tick();
-    let sequence = group.propose_as(follower, "space is available", true);
+    let sequence = group.propose_as(follower, "space is available", GROWING);
     group.until("a response", |group| group.has_response(follower, sequence));
     group.until_equal();
     let all = ["settle", "follower is low", "not growing", "not growing", "space is available"];
@@ -489,7 +492,7 @@ fn proposals_that_may_be_appended_are_accepted_despite_low_disk_space() {
     group.write(follower, "settle");
     // Either the request or the response is lost.
     group.disconnected.insert(leader);
-    let sequence = group.propose_as(follower, "once", true);
+    let sequence = group.propose_as(follower, "once", GROWING);
     group.run();
     group.disconnected.clear();
     group.health.insert(leader, DiskHealth::Low);

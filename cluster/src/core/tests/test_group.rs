@@ -1,5 +1,6 @@
 //! A group of cores in one thread, with network partitions, stalled disks and crashes.
 
+use crate::core::CommandProperties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -540,15 +541,20 @@ impl TestGroup {
     }
 
     pub(super) fn propose(&mut self, id: ReplicaId, command: &str) -> u64 {
-        self.propose_as(id, command, false)
+        self.propose_as(id, command, CommandProperties::default())
     }
 
-    pub(super) fn propose_as(&mut self, id: ReplicaId, command: &str, grows: bool) -> u64 {
+    pub(super) fn propose_as(
+        &mut self,
+        id: ReplicaId,
+        command: &str,
+        properties: CommandProperties,
+    ) -> u64 {
         let replica = self.replicas.get_mut(&id).unwrap();
         replica.sequence += 1;
         let sequence = replica.sequence;
         let payload = Payload::Command(Bytes::from(command.to_owned()));
-        let proposal = Proposal { sequence, lowest_pending: 1, payload, grows_state: grows };
+        let proposal = Proposal { sequence, lowest_pending: 1, payload, properties };
         replica.inbox.push_back(Input::Propose(vec![proposal]));
         sequence
     }
@@ -607,7 +613,12 @@ impl TestGroup {
             if record.revision == 0 { record.initial_voters.clone() } else { Vec::new() };
         let encoded = MembershipRequest { initial_voters: founders, command }.encode();
         let payload = Payload::MembershipRequest(encoded);
-        let proposal = Proposal { sequence, lowest_pending: 1, payload, grows_state: false };
+        let proposal = Proposal {
+            sequence,
+            lowest_pending: 1,
+            payload,
+            properties: CommandProperties::default(),
+        };
         replica.inbox.push_back(Input::Propose(vec![proposal]));
         sequence
     }

@@ -17,8 +17,8 @@ pub(super) fn details_message(event: &Event) -> EventDetails {
 
     EventDetails {
         meaning: meaning(event).into(),
-        cluster: text(event.cluster().filter(|_| is_about_one)),
-        duration: event.duration.try_into().ok().filter(|_| !event.duration.is_zero()),
+        cluster: text(if is_about_one { event.cluster() } else { None }),
+        duration: if event.duration.is_zero() { None } else { event.duration.try_into().ok() },
         note: text(note),
         problem: text(problem(details)),
         liveness: details.outage().map_or(Liveness::Unspecified, liveness).into(),

@@ -135,7 +135,8 @@ impl fleet_server::Fleet for FleetService {
         let rehearse = move |run: &mut DryRun<'_>| {
             let change = attributes::rehearse(run, &request)?;
             let described = |state: &State| {
-                let ids = change.ids.iter().take(attributes::DESCRIBED_MAX).filter(|_| is_dry_run);
+                let described = if is_dry_run { attributes::DESCRIBED_MAX } else { 0 };
+                let ids = change.ids.iter().take(described);
                 let clusters = ids.filter_map(|id| Some((id, state.fleet().get(id)?)));
                 clusters.map(|(id, it)| fleet_cluster(state, id, it, run.now)).collect()
             };

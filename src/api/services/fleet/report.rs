@@ -71,7 +71,7 @@ pub(super) fn page(
         total: super::query::total(fleet),
         license: Some(license_use(state, now)),
         muster: Some(muster_report(state, &period, request.with_downtimes)),
-        forgotten_until: forgotten_until.to_proto().filter(|_| is_incomplete),
+        forgotten_until: if is_incomplete { forgotten_until.to_proto() } else { None },
     })
 }
 

@@ -48,7 +48,9 @@ pub(super) async fn rotate_secrets(
             }
         }
         // One such cluster must not keep the others from their rotation.
-        if let Some((id, both)) = refused.first_key_value().filter(|_| ids.is_empty()) {
+        if ids.is_empty()
+            && let Some((id, both)) = refused.first_key_value()
+        {
             let text = format!("{id} gets no new secrets, because {both}; stop the copy first");
             return Err(Status::failed_precondition(text));
         }

@@ -81,7 +81,8 @@ pub(super) fn list(
 ) -> Result<ListTokensResponse, Status> {
     let start = hex::decode(&request.page_token)
         .map_err(|_| Status::invalid_argument("the page token is invalid"))?;
-    let (owner, creator) = (filter(&request.owner)?, filter(&request.created_by)?);
+    let owner = filter(&request.owner)?;
+    let creator = filter(&request.created_by)?;
     let admits =
         |wanted: Option<&str>, name: &str| wanted.is_none_or(|it| UserName::are_same(it, name));
     let creators = Creators::new(view);

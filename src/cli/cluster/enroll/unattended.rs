@@ -87,7 +87,6 @@ impl UnattendedEnrollment {
         read_token(&self.enrollment_token_file).unwrap_or_default()
     }
 
-    /// A release before 0.6.0 has not stored this.
     pub fn note_user_address(&self) -> Result<(), Failure> {
         let folder = self.own_folder();
         let address = self.url.address.to_string();

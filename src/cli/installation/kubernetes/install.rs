@@ -250,7 +250,10 @@ impl Target {
     /// What a new installation takes over from Pachyderm's enterprise server.
     fn of_pachyderm(&self, file: &Comparison) -> Result<Option<Entries>, Failure> {
         let original = OF_PACHYDERM.iter().find(|(name, _)| *name == file.source.file);
-        let Some((_, secret)) = original.filter(|_| self.is_new()) else { return Ok(None) };
+        if !self.is_new() {
+            return Ok(None);
+        }
+        let Some((_, secret)) = original else { return Ok(None) };
         let entries = self.kubectl.get("secret", secret)?.as_ref().map_or_default(kubectl::entries);
         Ok(file.source.find_in(&Secrets::from([(file.source.secret.clone(), entries)])))
     }

@@ -55,7 +55,10 @@ impl Comparison {
 
     /// `all` has the comparisons of the release.
     pub(super) fn objection(&self, all: &[Comparison], history: &History) -> Option<Objection> {
-        let running = self.running.as_ref().filter(|_| self.is_change())?;
+        if !self.is_change() {
+            return None;
+        }
+        let running = self.running.as_ref()?;
         let file = self.source.file.as_str();
         if file == BOOTSTRAP_TOKEN {
             return Some(Objection::OtherInstallation);
@@ -65,7 +68,10 @@ impl Comparison {
             return Some(Objection::Unknown);
         };
         // A rotation swaps keys, so an earlier one returns to such a file.
-        let own = self.own.as_ref().filter(|_| self.source.kind != Kind::Previous)?;
+        if self.source.kind == Kind::Previous {
+            return None;
+        }
+        let own = self.own.as_ref()?;
         if history.position(file, own).is_some_and(|position| position < running_position) {
             return Some(Objection::Older);
         }

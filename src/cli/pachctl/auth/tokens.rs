@@ -111,7 +111,9 @@ impl GetRobotToken {
             return output::secret(&output::json_text(TokenJson { token: &token, id }));
         }
         // Standard output stays as pachctl prints it.
-        if let Some(id) = id.filter(|_| !self.quiet) {
+        if !self.quiet
+            && let Some(id) = id
+        {
             output::write_stderr_line(&format!("token ID: {id}"));
         }
         output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })

@@ -50,9 +50,11 @@ impl SearchableDirectory for LdapConnector {
             let (server, connection) = servers::connect_in_order(&settings).await?;
             let mut lookup = Lookup { connection, settings: &settings, groups };
 
-            let statuses = match groups.filter(|_| scope == LookupScope::KnownGroups) {
-                Some(groups) => lookup.confirm_groups(&accounts, groups).await,
-                None => lookup.run(&accounts).await,
+            let statuses = match groups {
+                Some(groups) if scope == LookupScope::KnownGroups => {
+                    lookup.confirm_groups(&accounts, groups).await
+                }
+                Some(_) | None => lookup.run(&accounts).await,
             };
             lookup.connection.close().await;
             Ok(AccountStatuses { server, accounts: statuses? })
@@ -180,7 +182,7 @@ impl Lookup<'_> {
             return Ok((self.status_without_entry(account).await, EntryFacts::default()));
         };
 
-        let id = entry.value(&users.id_attribute).filter(|_| has_stable_ids(users));
+        let id = if has_stable_ids(users) { entry.value(&users.id_attribute) } else { None };
         let facts = EntryFacts {
             stable_id: id.map(str::to_owned),
             dn: entry.dn.clone(),

@@ -117,8 +117,11 @@ impl MatcherSearch<'_> {
 
     async fn primary_groups(&mut self) -> Result<Groups, ConnectorError> {
         let is_chain = self.matcher.group.eq_ignore_ascii_case(MEMBER_IN_CHAIN);
-        let sid =
-            active_directory::primary_group(self.person).filter(|_| is_membership(self.matcher));
+        let sid = if is_membership(self.matcher) {
+            active_directory::primary_group(self.person)
+        } else {
+            None
+        };
         let mut found = self.find(SID, sid.as_slice()).await?;
         if is_chain {
             let dns = escaped(found.keys());

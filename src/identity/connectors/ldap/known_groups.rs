@@ -103,7 +103,11 @@ impl<'a> Confirmation<'a> {
         matcher: &UserMatcher,
     ) -> Result<(), ConnectorError> {
         let primary = |member: &Member<'_>| {
-            active_directory::primary_group(member.entry).filter(|_| is_membership(matcher))
+            if is_membership(matcher) {
+                active_directory::primary_group(member.entry)
+            } else {
+                None
+            }
         };
         if !names_group_by_dn(matcher) && members.iter().all(|member| primary(member).is_none()) {
             return Ok(());
@@ -168,7 +172,8 @@ impl<'a> Confirmation<'a> {
         let mut remaining = conditions.into_iter().peekable();
         let mut found = Vec::new();
         while remaining.peek().is_some() {
-            let (mut filter, mut names) = (String::new(), Vec::new());
+            let mut filter = String::new();
+            let mut names = Vec::new();
             while filter.len() < FILTER_BYTES_TARGET
                 && names.len() < GROUPS_PER_SEARCH_MAX
                 && let Some((name, all)) = remaining.next()

@@ -175,7 +175,10 @@ impl Restrictions {
             let name = group.strip_prefix(&prefix).and_then(|name| name.strip_suffix(&suffix));
             format!("{}{}{}", self.affixes.prefix, name.unwrap_or(group), self.affixes.suffix)
         });
-        self.granted_groups(at_provider.collect()).filter(|_| self.allows_email(email))
+        if !self.allows_email(email) {
+            return None;
+        }
+        self.granted_groups(at_provider.collect())
     }
 
     /// Applies the restrictions to what a directory says between logins.

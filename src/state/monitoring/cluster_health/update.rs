@@ -58,7 +58,7 @@ impl Monitor<'_> {
         let paging = new.filter(|alarm| alarm.is_paging());
         let known = old.filter(|alarm| alarm.is_paging()).map(|alarm| alarm.trouble);
         if !self.entry.has(Feature::ElapsedDowntime) {
-            return self.follow_alarm_at_level_8(id, paging.filter(|_| known.is_none()));
+            return self.follow_alarm_at_level_8(id, if known.is_none() { paging } else { None });
         }
 
         if let Some(alarm) = paging {

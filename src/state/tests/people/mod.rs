@@ -1,5 +1,6 @@
 //! A lock ends the access of one person, and of nobody else.
 
+mod adopted_accounts;
 mod brake;
 mod coverage;
 mod directory;

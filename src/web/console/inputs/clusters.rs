@@ -99,7 +99,7 @@ impl KnownClusters {
 
         ChoiceFields {
             ids: Field::new("clusters", "Clusters", &ids.join(", "))
-                .hint("Their IDs, separated by commas. Leave this empty to choose by labels: labels never add clusters to these IDs.")
+                .hint("IDs of clusters, separated by commas. Leave this empty to choose by labels: labels never add clusters to these IDs.")
                 .suggest(self.ids.clone()),
             labels: Field::new("label", "Tier, region and labels", &Vec::from_iter(checked).join(","))
                 .hint("For each key that you check, a cluster must have one of the checked values.")

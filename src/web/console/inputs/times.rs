@@ -19,8 +19,12 @@ pub(in crate::console) fn zone_field(chosen: Zone) -> Field {
 
 /// The zone in which a form shows its times: the one that was sent, or else the visitor's.
 pub(in crate::console) fn shown_zone(context: &RequestContext) -> Zone {
-    let sent = entered_zone(context).ok().filter(|_| !context.get("zone").is_empty());
-    sent.unwrap_or_else(visitor_zone::current)
+    if !context.get("zone").is_empty()
+        && let Ok(zone) = entered_zone(context)
+    {
+        return zone;
+    }
+    visitor_zone::current()
 }
 
 pub(in crate::console) fn entered_zone(context: &RequestContext) -> Result<Zone, Status> {

@@ -83,8 +83,11 @@ impl Row {
             context.may(rpc).then_some(Link { text, url })
         };
         let has_retry = status.disabled || status.queue > 0 || !status.failed.is_empty();
-        let retry =
-            link("Retry", rpcs::NOTIFICATION_RETRY).filter(|_| has_retry && !error.is_empty());
+        let retry = if has_retry && !error.is_empty() {
+            link("Retry", rpcs::NOTIFICATION_RETRY)
+        } else {
+            None
+        };
         let actions = [
             link("Test", rpcs::NOTIFICATION_TEST),
             retry,

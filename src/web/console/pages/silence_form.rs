@@ -150,7 +150,8 @@ pub(super) async fn cluster_fields(
 
 /// Offers the usual durations, and the shown one if it is another.
 pub(super) fn duration_field(seconds: u64) -> Field {
-    let (value, text) = (seconds.to_string(), format_seconds(seconds));
+    let value = seconds.to_string();
+    let text = format_seconds(seconds);
     let mut options = Vec::from(DURATIONS);
     if options.iter().all(|(usual, _)| *usual != value) {
         options.insert(0, (&value, &text));

@@ -85,6 +85,7 @@ impl World {
             restored_roles: Default::default(),
             is_released: false,
             has_returned: false,
+            has_repeated_lock: false,
             has_role_at_muster: false,
             tokens: Vec::new(),
             id_tokens: Vec::new(),
@@ -115,9 +116,7 @@ impl World {
         let is_silent = self.now() - login.time > 90 * DAY;
         let has_evidence =
             person.is_locked() || login.address != *address || is_silent || has_other_name;
-        // A restore has lost the only logins with this address.
-        let is_unknown = login.address != *address && person.address == *address;
-        if !has_evidence || is_unknown || self.truth.untraceable.contains(address) {
+        if !has_evidence {
             return Ok(());
         }
         self.join(Some((address.clone(), provider)))
@@ -166,13 +165,8 @@ impl World {
         if self.truth.holders.insert(person.address.clone(), id).is_some_and(|it| it != id) {
             self.forget_cluster_backups();
         }
-        let login = Login { time: issued, address: person.address.clone(), generation };
-        if let Some(last) = self.truth.logins.insert(id, login)
-            && last.generation != generation
-            && last.address != person.address
-        {
-            self.truth.untraceable.insert(last.address);
-        }
+        let login = Login { time: issued, address: person.address, generation };
+        self.truth.logins.insert(id, login);
         let person = &mut self.truth.persons[id];
         person.has_restored_groups[cluster] = false;
         person.tokens.push(Token { cluster, text, issued, is_restored: false, is_ended: false });
@@ -298,10 +292,11 @@ impl World {
             grant.owner = Some(id);
         }
         let person = &mut self.truth.persons[id];
-        // A restore may have kept the lock without the account, about which the directory would report.
-        let is_forgotten = person.is_locked() && !self.truth.logins.contains_key(&id);
-        let needs_unlock =
-            person.standing == Standing::LockedByHand || person.is_released || is_forgotten;
+        // A rollback repeats a directory's lock as one that only an administrator lifts.
+        let needs_unlock = person.standing == Standing::LockedByHand
+            || person.is_released
+            || person.has_repeated_lock;
+        person.has_repeated_lock = false;
         (person.standing, person.is_released) = (Standing::Employed, false);
         person.has_returned = true;
         if person.provider == Provider::Oidc {

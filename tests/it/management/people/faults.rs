@@ -1,23 +1,14 @@
 //! Absent agents, restored clusters, and the restores and rollbacks of Muster.
 
-use std::collections::BTreeMap;
-
 use muster_log as log;
-use muster_state::State;
 use muster_state::restore::{INDEX_MARGIN, RestoreOptions};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::events::HOUR;
 use super::invariants::Violation;
-use super::truth::{Login, PersonId, Standing};
+use super::truth::Standing;
 use super::{CLUSTERS, World};
-
-#[derive(Clone)]
-pub(super) struct Backup {
-    state: State,
-    logins: BTreeMap<PersonId, Login>,
-}
 
 impl World {
     pub(super) fn next_fault(&mut self) -> Result<(), Violation> {
@@ -26,7 +17,7 @@ impl World {
             0 | 1 => {
                 self.tell("everything is backed up");
                 let state = self.server.lock().state.clone();
-                self.backups.push(Backup { state, logins: self.truth.logins.clone() });
+                self.backups.push(state);
                 for member in &mut self.members {
                     member.backup = Some(member.pachd.lock().clone());
                 }
@@ -71,16 +62,18 @@ impl World {
     /// The newest backup is up to date, because a lock asks for a backup at once.
     fn restore_muster(&mut self, is_rollback: bool) -> Result<(), Violation> {
         let Some(backup) = self.backups.choose(&mut self.random).cloned() else { return Ok(()) };
-        let age = self.now() - backup.state.time().as_seconds();
+        let age = self.now() - backup.time().as_seconds();
         self.tell(&format!("Muster goes back by {age} seconds, rollback: {is_rollback}"));
         self.backups.clear();
-        self.truth.logins = backup.logins;
 
         let mut server = self.server.lock();
-        let newest = std::mem::replace(&mut server.state, backup.state);
+        let newest = std::mem::replace(&mut server.state, backup);
         server.now += HOUR;
         let now = server.time();
         if is_rollback {
+            for person in &mut self.truth.persons {
+                person.has_repeated_lock = person.is_locked();
+            }
             // An election skips an index.
             let index = server.state.index() + 2;
             server.state.apply(&log::Command::default(), index, now);

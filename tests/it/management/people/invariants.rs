@@ -43,14 +43,14 @@ impl World {
         let address = self.truth.persons[id].address.clone();
         if !self.sign_in(id, 0) {
             let is_heir = self.truth.holders.get(&address).is_some_and(|holder| *holder != id);
-            // The restored state knows neither the heir nor that the roles of the address are theirs.
-            let is_forgotten =
-                self.truth.logins.get(&id).is_none_or(|login| self.now() - login.time > 90 * DAY);
+            // A long silence is evidence of an heir, also if its person has a new account.
+            let was_silent =
+                self.truth.logins.get(&id).is_some_and(|login| self.now() - login.time > 90 * DAY);
             // A lock without a later login is evidence of an heir, also if its person has a new account.
             let person = &self.truth.persons[id];
             let is_new_after_lock = person.has_returned
                 && self.truth.logins.get(&id).is_some_and(|it| it.generation != person.generation);
-            Invariant::Admitted.require(is_heir || is_forgotten || is_new_after_lock, || {
+            Invariant::Admitted.require(is_heir || was_silent || is_new_after_lock, || {
                 format!("{id} is denied")
             })?;
 

@@ -24,6 +24,7 @@ mod truth;
 use std::sync::Arc;
 
 use muster_hooks::{Mutant, activate_mutant};
+use muster_state::State;
 use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -42,7 +43,7 @@ struct World {
     server: Arc<Mutex<Server>>,
     members: Vec<Member>,
     truth: Truth,
-    backups: Vec<faults::Backup>,
+    backups: Vec<State>,
     moments: Vec<history::Moment>,
     /// Shown if an invariant is broken.
     story: Vec<String>,

@@ -76,6 +76,8 @@ pub(super) struct Person {
     pub(super) restored_roles: [BTreeSet<String>; 2],
     pub(super) is_released: bool,
     pub(super) has_returned: bool,
+    /// Muster was rolled back while the person was locked.
+    pub(super) has_repeated_lock: bool,
     pub(super) has_role_at_muster: bool,
     pub(super) tokens: Vec<Token>,
     pub(super) id_tokens: Vec<IdToken>,
@@ -126,10 +128,7 @@ pub(super) struct Truth {
     pub(super) files: BTreeMap<String, FileEntry>,
     /// Who has last signed in with each address.
     pub(super) holders: BTreeMap<String, PersonId>,
-    /// The last login of each person that a restore has not lost.
     pub(super) logins: BTreeMap<PersonId, Login>,
-    /// A restore has lost that their owners gave them up, and a new account cannot show that again.
-    pub(super) untraceable: BTreeSet<String>,
     /// Of `Provider::Oidc`.
     pub(super) generation: u32,
 }

@@ -54,7 +54,8 @@ pub(super) fn correct_policies(
 
     let mut corrections = Corrections { commands, ..Corrections::default() };
     policies.retain(|name, policy| {
-        let (entry, title) = (policy_entry(name), Policy::title(name));
+        let entry = policy_entry(name);
+        let title = Policy::title(name);
         let given = std::mem::take(&mut policy.principals);
         policy
             .principals

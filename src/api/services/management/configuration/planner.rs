@@ -343,7 +343,8 @@ impl<'a, 'run> Planner<'a, 'run> {
             effects.effects.retain(|effect| effect.kind() != EffectKind::OwnRolesEnd);
         }
         if !self.files.force {
-            let own_connector = guards::deleted_own_connector(run).filter(|_| !self.is_preview);
+            let own_connector =
+                if self.is_preview { None } else { guards::deleted_own_connector(run) };
             plan.refusals.extend(lockouts(&effects, own_connector));
         }
 

@@ -63,7 +63,9 @@ impl Section for Receiver {
         let new = new.ok_or_else(|| Status::internal("the receiver was not stored"))?;
         let mut change = Change::between(stored, &new);
         change.hide(|change| Receiver::is_secret_field(&change.field));
-        if let Some(old) = run.before.receivers().get(name).filter(|_| !context.is_preview) {
+        if !context.is_preview
+            && let Some(old) = run.before.receivers().get(name)
+        {
             changed_secrets(old, record).for_each(|field| change.replace_secret(field));
         }
         Ok(Outcome::Change(change))

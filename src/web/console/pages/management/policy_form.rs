@@ -134,7 +134,7 @@ fn role_fields(policy: &AccessPolicy) -> [Field; 2] {
 
 fn rare_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 6] {
     let zone = shown_zone(context);
-    let end = policy.end.filter(|_| context.get("duration").is_empty());
+    let end = if context.get("duration").is_empty() { policy.end } else { None };
     let existing = if policy.take_over { "take-over" } else { "stay" };
     [
         Field::new("end", "End", &picker_value(end, zone))

@@ -120,7 +120,8 @@ pub(super) fn list<'a>(
         owned_addresses: owners::owned_addresses(view.state, &own, request),
     };
 
-    let (mut has_resource, mut has_room) = (false, true);
+    let mut has_resource = false;
+    let mut has_room = true;
     for &scope in scopes.range(start.scope..) {
         let name = scope.cluster().unwrap_or(MUSTER);
         let cluster = scope.cluster().map(|id| {
@@ -204,7 +205,8 @@ fn of_cluster(
     let report = view.state.management().access_reports().get(id);
     let past = || changes.iter().filter_map(|it| it.fact.as_ref());
     let is_member = |fact: &AccessFact| fact.kind() == Kind::Member;
-    let named = filter.principals().filter(|_| !filter.names_resource() && !filter.names_group());
+    let named =
+        if filter.names_resource() || filter.names_group() { None } else { filter.principals() };
     // Of named users, only the groups count in which they are or were members.
     let mut own_groups = named.map(|_| {
         let earlier = past()
@@ -247,8 +249,9 @@ fn of_cluster(
         .filter(|it| !UserName::is_user(it))
         .cloned()
         .collect();
-    if let Some(report) =
-        report.filter(|_| named.is_none() && groups.iter().any(|it| it.starts_with(GROUP_PREFIX)))
+    if let Some(report) = report
+        && named.is_none()
+        && groups.iter().any(|it| it.starts_with(GROUP_PREFIX))
     {
         present.members =
             report.members(|member| member.group_names().any(|it| groups.contains(it)));

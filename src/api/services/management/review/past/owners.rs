@@ -44,7 +44,8 @@ pub(super) fn owned_addresses(
             continue;
         }
         // The address of a leaver stays locked until its next owner signs in.
-        let (address, released) = (UserName::folded(&address), offboarding.begun());
+        let address = UserName::folded(&address);
+        let released = offboarding.begun();
         let mut locks = own.get(Kind::Locked, &address, "").iter();
         let lock = locks.find(|span| {
             span.start <= released + RECORDING_DELAY && released < span.end && span.end != OPEN

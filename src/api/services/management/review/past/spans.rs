@@ -40,7 +40,8 @@ impl Spans {
     }
 
     pub(super) fn and(&self, other: &Spans) -> Spans {
-        let (mut own, mut others) = (self.iter().peekable(), other.iter().peekable());
+        let mut own = self.iter().peekable();
+        let mut others = other.iter().peekable();
         let mut common = Vec::new();
         while let (Some(&one), Some(&another)) = (own.peek(), others.peek()) {
             common
