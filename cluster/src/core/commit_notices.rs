@@ -36,11 +36,16 @@ impl CommitNotices {
             return;
         }
 
-        for index in self.committed + 1..=committed {
-            match self.routine.remove(&index) {
-                Some(proposer) => self.waiting.extend([proposer.0]),
-                None => self.waiting.extend(raft.prs().iter().map(|(id, _)| *id)),
-            }
+        // The entries are counted, not visited: the log of a restored group begins at a huge index.
+        let mut others = committed - self.committed;
+        while let Some(first) = self.routine.first_entry()
+            && *first.key() <= committed
+        {
+            self.waiting.insert(first.remove().0);
+            others = others.saturating_sub(1);
+        }
+        if others > 0 {
+            self.waiting.extend(raft.prs().iter().map(|(id, _)| *id));
         }
         self.committed = committed;
         self.waiting.extend(lagging_readers(raft));

@@ -1,6 +1,5 @@
 //! Tests with several replicas in one process, with real sockets and files.
 
-use crate::group::CommandProperties;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::bootstrap;
 use crate::folder::{DataFolder, Identity, Lineage};
+use crate::group::CommandProperties;
 use crate::group::{
     Applied, EXIT_REMOVED, Group, GroupExit, GroupOptions, MembershipError, MembershipTimers,
     NotDone, ProposeError, PublishedState, RaftRole, ReadError, SaveError, SnapshotPolicy,

@@ -1,7 +1,6 @@
 //! Which tokens a connector for jobs accepts. The suite `kubernetes` has those of a real API server.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use muster_base::net::client_tls::TrustedRoots;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::ldap_server::merge;
 use crate::support::mock_oidc_provider::MockOidcProvider;
+use crate::support::wait;
 
 fn open(kind: &str, config: &Value) -> Result<Connector, String> {
     let roots = TrustedRoots::load(&[]).unwrap();
@@ -103,12 +103,11 @@ async fn a_new_key_of_the_issuer_is_fetched_and_ends_the_old_one() {
         state.discovery_fields = json!({"jwks_uri": format!("{}/keys", next.issuer)});
     });
     let new = next.sign_as(&json!({"alg": "ES256"}), &claims(&platform));
-    let accepted = async {
-        while !present(&connector, &new).await.contains('@') {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_mins(1), accepted).await.unwrap();
+    wait::until_ok("the new key", || async {
+        let answer = present(&connector, &new).await;
+        if answer.contains('@') { Ok(()) } else { Err(answer) }
+    })
+    .await;
     assert!(present(&connector, &old).await.contains("invalid"));
 }
 

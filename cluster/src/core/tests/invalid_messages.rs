@@ -1,6 +1,5 @@
 //! Random messages from peers.
 
-use crate::core::CommandProperties;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -8,6 +7,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::single_core;
+use crate::core::CommandProperties;
 use crate::core::message::{Kind, PeerMessage, SnapshotOffer};
 use crate::core::timers::splitmix;
 use crate::core::{Core, Input, Output, Payload, Proposal};

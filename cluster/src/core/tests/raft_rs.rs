@@ -1,6 +1,5 @@
 //! Cases in which raft-rs, used as documented, loses data, stalls or panics.
 
-use crate::core::CommandProperties;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -8,6 +7,7 @@ use raft::{ReadOnlyOption, StateRole};
 
 use super::test_group::TestGroup;
 use super::{NO_SNAPSHOTS, single_core, step};
+use crate::core::CommandProperties;
 use crate::core::message::{Kind, PeerMessage};
 use crate::core::{Core, CoreError, Input, Output, Payload, Proposal, raft_conf, raft_config};
 use crate::members::ConfChange;

@@ -1,6 +1,5 @@
 //! A group of cores in one thread, with network partitions, stalled disks and crashes.
 
-use crate::core::CommandProperties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::member;
 use crate::client_sessions::ReplicatedState;
+use crate::core::CommandProperties;
 use crate::core::message::{Kind, PeerMessage};
 use crate::core::timers::splitmix;
 use crate::core::{
