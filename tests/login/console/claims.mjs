@@ -72,14 +72,20 @@ export function claimScenarios(site, pictures) {
 
     'console: a silence can be ended after a colleague has extended it': () => asRoot(async (page) => {
       await site.addCluster('contested');
-      const silence = { name: 'contested', clusters: ['contested'] };
-      await site.call('muster.v1.Fleet/SetSilence', { ...silence, duration: '3600s' });
-      await page.goto(`${site.url}/cluster?id=contested`);
-      await follow(page, link(page, 'End: contested'));
-      await site.call('muster.v1.Fleet/SetSilence', { ...silence, update: true, extension: '3600s' });
+      async function endAfterExtension(scope) {
+        await site.call('muster.v1.Fleet/SetSilence', { name: 'contested', ...scope, duration: '3600s' });
+        await page.goto(`${site.url}/maintenance`);
+        await follow(page, link(page, 'End: contested'));
+        await site.call('muster.v1.Fleet/SetSilence', { name: 'contested', ...scope, update: true, extension: '3600s' });
+        await follow(page, button(page, 'End the silence'));
+        return page.getByRole('alert').innerText();
+      }
 
+      assert.match(await endAfterExtension({ clusters: ['contested'] }), /no longer the one shown/);
       await confirm(page, 'End the silence');
-      assert.match(await page.getByRole('alert').innerText(), /Somebody else has changed/);
+      assert.deepEqual(await silences('contested'), []);
+
+      assert.match(await endAfterExtension({ selector: 'team=contested' }), /Somebody else has changed/);
       await follow(page, link(page, 'Start again from the current state'));
       await confirm(page, 'End the silence');
       assert.deepEqual(await silences('contested'), []);
@@ -94,7 +100,7 @@ export function claimScenarios(site, pictures) {
       for (const [hour, startsAtOnce] of [[later, false], [earlier, true]]) {
         await page.goto(`${site.url}/maintenance`);
         await follow(page, link(page, 'Edit: hourly'));
-        await fill(page, { time: `${String(hour).padStart(2, '0')}:59` });
+        await fill(page, { schedule: `59 ${hour} * * *` });
         await follow(page, button(page, 'Save the silence'));
         assert.equal((await text(page)).includes('It starts at once'), startsAtOnce);
       }
