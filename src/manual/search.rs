@@ -240,8 +240,7 @@ mod tests {
         let tuned = misses(include_str!("symptoms/tuned.txt"));
         assert!(tuned.is_empty(), "{tuned:#?}");
         let untuned = misses(include_str!("symptoms/untuned.txt"));
-        // The search finds 13 of these 20, and must not get worse.
-        assert!(untuned.len() <= 7, "{untuned:#?}");
+        assert!(untuned.is_empty(), "{untuned:#?}");
     }
 
     #[test]

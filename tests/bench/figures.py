@@ -255,8 +255,8 @@ def access(results: Results) -> str:
 def build(results: Results) -> str:
     elapsed, user, system = results.numbers("build", r"^built in ([\d.]+) s, with ([\d.]+) \+ ([\d.]+) s")
     return (
-        f"The first build of the demo takes {elapsed / 60:.0f} minutes, and {(user + system) / 60:.0f} minutes of CPU"
-        " time, without the download of the dependencies."
+        f"With Muster {results.machine('muster')}, the first build of the demo takes {elapsed / 60:.0f} minutes, and"
+        f" {(user + system) / 60:.0f} minutes of CPU time, without the download of the dependencies."
     )
 
 

@@ -265,10 +265,9 @@ impl ReplicatedCommand for ReleaseFromLock {
         if !self.account.is_empty() {
             state.people_handler().release_account(&self.user, &self.account)?;
         } else if state.management.offboardings.active(&self.user).is_some() {
-            // The earlier owner has returned with a new account, and gets whatever is left.
+            // The earlier owner has returned with a new account.
             state.people_handler().give_to_next_owner(&self.user);
-            state.management.cancel_withdrawals(&self.user);
-            state.management.offboardings.undo(&self.user);
+            state.people_handler().undo_offboarding(&self.user);
         } else {
             state.people_handler().release_address(&self.user)?;
         }

@@ -73,6 +73,10 @@ impl ReplicatedCommand for ChangeOffboarding {
         if self.ends && offboardings.active(&self.user).is_some() {
             state.people_handler().give_to_next_owner(&self.user);
         }
+        // A restore has brought back the offboarding of somebody who had returned.
+        if self.begun.as_ref().is_some_and(|it| it.is_ended) {
+            state.management.cancel_withdrawals(&self.user);
+        }
         Ok(())
     }
 }
@@ -107,9 +111,16 @@ impl PeopleHandler<'_> {
             if lock.accounts.is_empty() {
                 self.end_offboarding(name);
             } else if self.management.offboardings.active(name).is_some() {
-                self.management.offboardings.undo(name);
+                self.undo_offboarding(name);
             }
         }
+    }
+
+    /// The earlier owner has returned, and keeps what is left. An agent that is away would otherwise hand
+    /// over the roles that they get from now on.
+    pub(crate) fn undo_offboarding(&mut self, name: &str) {
+        self.management.cancel_withdrawals(name);
+        self.management.offboardings.undo(name);
     }
 
     /// For `Feature::Offboardings`. Earlier releases took the lock off a released address at once.

@@ -306,6 +306,7 @@ impl World {
         self.provision(id);
         if needs_unlock {
             self.server.lock().commit_as_root(log::UnlockUser { user });
+            self.cancel_withdrawals(&self.truth.persons[id].address.clone());
             self.forget_cluster_backups();
         }
         self.expect_login(id)
@@ -320,7 +321,13 @@ impl World {
         self.tell(&format!("{id} gets {project} in {:?}", cluster.map(|it| CLUSTERS[it])));
         self.truth.grants.insert(
             project.clone(),
-            Grant { owner: Some(id), address, cluster, is_promised: false },
+            Grant {
+                owner: Some(id),
+                address,
+                cluster,
+                is_promised: false,
+                unwithdrawn: Vec::new(),
+            },
         );
         for member in &self.members {
             member.pachd.lock().create_project(&project);
@@ -453,6 +460,9 @@ impl World {
 
         for (project, grant) in self.truth.grants.iter_mut().filter(|(_, it)| it.address == address)
         {
+            if grant.cluster.is_some_and(|cluster| self.members[cluster].is_away) {
+                grant.unwithdrawn.push((address.to_owned(), grant.owner));
+            }
             let is_handed_over = grant.owner.is_some() && (grant.cluster.is_some() || is_move);
             grant.owner = successor.filter(|_| is_handed_over);
             grant.is_promised = grant.cluster.is_some_and(|cluster| {
@@ -464,6 +474,7 @@ impl World {
         }
         let person = &mut self.truth.persons[owner];
         let had_role = person.has_role_at_muster;
+        let restored_roles = person.restored_roles.clone();
         if person.address == address {
             (person.is_released, person.has_role_at_muster) = (true, false);
             if person.standing == Standing::Unannounced {
@@ -471,7 +482,22 @@ impl World {
             }
         }
         if let Some(id) = successor {
-            self.truth.persons[id].has_role_at_muster |= had_role;
+            let receiver = &mut self.truth.persons[id];
+            receiver.has_role_at_muster |= had_role;
+            for (own, handed_over) in receiver.restored_roles.iter_mut().zip(restored_roles) {
+                own.extend(handed_over);
+            }
+        }
+    }
+
+    /// Whoever returns keeps the roles that an absent agent has not withdrawn yet.
+    pub(super) fn cancel_withdrawals(&mut self, address: &str) {
+        for grant in self.truth.grants.values_mut() {
+            if let Some(at) = grant.unwithdrawn.iter().position(|(it, _)| it == address) {
+                (grant.address, grant.owner) = grant.unwithdrawn[at].clone();
+                grant.unwithdrawn.truncate(at);
+                grant.is_promised = false;
+            }
         }
     }
 

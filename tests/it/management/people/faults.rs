@@ -27,6 +27,9 @@ impl World {
                 for (index, member) in self.members.iter_mut().enumerate() {
                     member.is_away = is_away && index == cluster;
                 }
+                for grant in self.truth.grants.values_mut() {
+                    grant.unwithdrawn.clear();
+                }
                 self.tell(&format!("absent agent: {:?}", is_away.then_some(CLUSTERS[cluster])));
                 // The precision of the history.
                 self.pass(300);
@@ -114,7 +117,7 @@ impl World {
             }
             if person.has_returned {
                 let mut server = self.server.lock();
-                if server.state.management().locks().is_locked(&person.principal()) {
+                if !server.state.people().locks_to_end(&person.principal()).is_empty() {
                     server.commit(log::UnlockUser { user: person.principal() });
                 }
             }

@@ -71,6 +71,7 @@ impl World {
                 self.server
                     .lock()
                     .commit(muster_log::ReleaseFromLock { user, account: String::new() });
+                self.cancel_withdrawals(&address);
             }
             self.pass(60);
             if !self.sign_in(id, 0) {

@@ -35,6 +35,8 @@ use self::server::Server;
 use self::truth::Truth;
 
 const SEEDS: u64 = 12;
+/// These have found faults.
+const PINNED_SEEDS: [u64; 7] = [20337, 20435, 20455, 20699, 20834, 20887, 20901];
 const EVENTS: u32 = 50;
 const CLUSTERS: [&str; 2] = ["east", "west"];
 
@@ -110,7 +112,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[test]
 fn leavers_stay_gone_and_nobody_else_is_kept_out() {
     let first = setting("MUSTER_TEST_FIRST_SEED", 0);
-    let seeds = first..first + setting("MUSTER_TEST_SEEDS", SEEDS);
+    let seeds = (first..first + setting("MUSTER_TEST_SEEDS", SEEDS)).chain(PINNED_SEEDS);
     let failures = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for half in 0..2 {

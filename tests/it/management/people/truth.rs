@@ -104,6 +104,8 @@ pub(super) struct Grant {
     pub(super) cluster: Option<usize>,
     /// A command has reported that the owner gets it.
     pub(super) is_promised: bool,
+    /// The addresses and owners from which its absent agent has yet to take it, the earliest first.
+    pub(super) unwithdrawn: Vec<(String, Option<PersonId>)>,
 }
 
 #[derive(Clone, Debug)]
