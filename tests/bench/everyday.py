@@ -337,7 +337,9 @@ def create_account(connection: http.client.HTTPConnection, issuer: str, address:
 def prepare(client: Client, directory: Path) -> dict[str, str]:
     """Creates what the operations refer to, and returns the values of their placeholders."""
     # The agents of the first clusters start first, so these have sent a heartbeat.
-    clusters = sorted(client.command("cluster list --text bench- -o name").decode().split(), key=lambda name: (len(name), name))
+    clusters = sorted(
+        client.command("cluster list --text bench- -o name").decode().split(), key=lambda name: (len(name), name)
+    )
     cluster = clusters[0]
     incident = wait_for_incident(client)
 
