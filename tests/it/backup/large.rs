@@ -28,17 +28,20 @@ fn internal(kind: Kind) -> Command {
 
 fn add_access_changes(state: &mut State) {
     let clusters: Vec<String> = state.fleet().iter().map(|(id, _)| id.to_owned()).collect();
-    for cluster in &clusters {
+    // Each command visits all clusters to trim their histories, so the commands are full.
+    for batch in clusters.chunks(limits::FACTS_PER_COMMAND_MAX / 2) {
         for number in 0..MEMBERSHIPS {
-            let user = u16::from_be_bytes(entropy::bytes::<2>()) % 2000;
-            let user = format!("user:employee{user}@company.example");
-            let fact =
-                facts::about(AccessFactKind::NextMember, &user, &format!("group:team{number}"));
-            let scope = || ObservedFacts { cluster: cluster.clone(), ..ObservedFacts::default() };
-            let scopes = vec![
-                ObservedFacts { begun: vec![fact.clone()], ..scope() },
-                ObservedFacts { ended: vec![fact], ..scope() },
-            ];
+            let mut scopes = Vec::new();
+            for cluster in batch {
+                let user = u16::from_be_bytes(entropy::bytes::<2>()) % 2000;
+                let user = format!("user:employee{user}@company.example");
+                let fact =
+                    facts::about(AccessFactKind::NextMember, &user, &format!("group:team{number}"));
+                let scope =
+                    || ObservedFacts { cluster: cluster.clone(), ..ObservedFacts::default() };
+                scopes.push(ObservedFacts { begun: vec![fact.clone()], ..scope() });
+                scopes.push(ObservedFacts { ended: vec![fact], ..scope() });
+            }
             let command = internal(Kind::RecordAccessFacts(RecordAccessFacts { scopes }));
             state.apply(&command, state.index() + 1, state.time() + Duration::from_micros(1));
         }

@@ -24,7 +24,8 @@ impl Expansion {
         facts: &AccessFacts,
         filter: &RowFilter,
     ) -> Expansion {
-        if filter.collapses_groups() {
+        let wants_all_findings = filter.findings_only && filter.principals().is_none();
+        if filter.collapses_groups() || wants_all_findings {
             Expansion::Groups(groups_with_findings(view, scope, facts))
         } else if filter.names_resource() || filter.names_group() {
             let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
