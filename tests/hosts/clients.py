@@ -65,7 +65,7 @@ def check_lock(pachd, email):
     token = pachd.issue_token(f"user:{email}")
     result = attempt(f"muster user lock {email} --wait 3m")
     assert result.returncode == 7 and "matches nobody" in result.stderr, result
-    assert re.search(r"(?m)^payroll +confirmed", result.stdout), result
+    assert re.search(r"(?m)^clusters: +1 confirmed, 0 pending, 0 unreachable", result.stdout), result
     assert token not in pachd.subjects_by_token
 
 

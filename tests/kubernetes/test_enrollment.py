@@ -117,7 +117,7 @@ def check_login_and_lock(installation, pachd):
 
     try:
         report = muster(installation, "user", "lock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
-        assert re.search(r"(?m)^payroll +confirmed", report)
+        assert re.search(r"(?m)^clusters: +1 confirmed, 0 pending, 0 unreachable", report)
         assert token not in pachd.subjects_by_token
     finally:
         muster(installation, "user", "unlock", USER["email"], "--ignore-unmanaged", "--wait", "2m")
