@@ -178,3 +178,22 @@ async fn robot_user_is_announced_and_a_second_token_of_the_agent_is_a_finding() 
     pachd.state().issue_token(muster_agent::ROBOT);
     assert!(admin.ok(CSV).contains("second-agent-token"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_finding_of_a_robot_names_the_roles_of_its_groups() {
+    let admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 11, "").await;
+    pachd.set_roles("default", "group:ci", &["repoWriter"]);
+    pachd.sign_in("ann@x.example", &["ci"]);
+    pachd.state().members.insert("robot:ci".to_owned(), ["group:ci".to_owned()].into());
+    pachd.state().issue_token("robot:ci");
+
+    let csv = admin.ok(&format!("{CSV} --findings"));
+    assert_eq!(
+        lines_of(&csv, "robot:ci"),
+        [
+            "robot:ci,repoWriter,a,project default,group:ci,person,,,,never,token-without-expiry,,,,,"
+        ]
+    );
+    assert!(!csv.contains("ann@"), "{csv}");
+}

@@ -8,7 +8,7 @@ use muster_state::auth::user_name::UserName;
 
 use super::super::View;
 use super::filter::RowFilter;
-use super::rows::{RoleScope, groups_with_findings};
+use super::rows::{RoleScope, groups_with_findings, has_spare_token};
 
 pub(super) enum Expansion {
     /// All members that the filter admits.
@@ -24,9 +24,12 @@ impl Expansion {
         facts: &AccessFacts,
         filter: &RowFilter,
     ) -> Expansion {
-        let wants_all_findings = filter.findings_only && filter.principals().is_none();
-        if filter.collapses_groups() || wants_all_findings {
+        if filter.collapses_groups() {
             Expansion::Groups(groups_with_findings(view, scope, facts))
+        } else if filter.findings_only && filter.principals().is_none() {
+            let mut groups = groups_with_findings(view, scope, facts);
+            groups.extend(groups_of_robots(view, scope, facts));
+            Expansion::Groups(groups)
         } else if filter.names_resource() || filter.names_group() {
             let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
             Expansion::Groups(holders.filter(|it| it.starts_with(GROUP_PREFIX)).cloned().collect())
@@ -68,4 +71,23 @@ impl Expansion {
             }
         };
     }
+}
+
+/// The groups of the robots whose tokens are a finding, which then belongs to each of their roles.
+fn groups_of_robots(view: &View<'_>, scope: RoleScope<'_>, facts: &AccessFacts) -> Vec<String> {
+    let robots = facts.robots.iter().filter(|robot| has_spare_token(scope, robot));
+    let robots: BTreeSet<&str> = robots.map(|robot| robot.principal.as_str()).collect();
+    if robots.is_empty() {
+        return Vec::new();
+    }
+
+    let members = match scope {
+        RoleScope::Muster => facts.members.clone(),
+        RoleScope::Cluster(id) => {
+            let report = view.state.management().access_reports().get(id);
+            report.map_or_default(|it| it.members(|member| robots.contains(member.name())))
+        }
+    };
+    let members = members.into_iter().filter(|it| robots.contains(it.principal.as_str()));
+    members.flat_map(|it| it.groups).collect()
 }

@@ -32,6 +32,7 @@ pub(super) struct RowFilter {
     repo: String,
     pub(super) findings_only: bool,
     pub(super) collapse_groups: bool,
+    pub(super) collapse_repos: bool,
 }
 
 /// Where the project or repo of a filter is in one cluster.
@@ -74,6 +75,7 @@ impl RowFilter {
             repo: repo.trim().to_owned(),
             findings_only: request.findings_only,
             collapse_groups: request.collapse_groups,
+            collapse_repos: request.collapse_repos,
         })
     }
 

@@ -8,7 +8,7 @@ pub(super) mod own;
 mod past;
 mod rows;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use muster_log::RefreshAccess;
 use muster_monitoring::schedule::COMMAND_BYTES;
@@ -179,8 +179,11 @@ fn list_present(
     let known = KnownMembers::new(view, filter);
     let mut has_resource = false;
     for &scope in scopes.range(start.scope..) {
-        let Some((facts, expansion)) = facts_for(view, scope, filter, &known) else { continue };
+        let Some((mut facts, expansion)) = facts_for(view, scope, filter, &known) else { continue };
         has_resource = true;
+        if filter.collapse_repos {
+            collapse_repos(&mut facts);
+        }
         let access = &ClusterAccess::expanding(view, scope, &facts, &known, &expansion);
         let rows =
             view.search.scan(access.entries()).map(|entry| move || access.row(&entry, filter));
@@ -223,6 +226,17 @@ fn facts_for(
     let expansion = Expansion::new(view, scope, &facts, filter);
     expansion.add_members(view, scope, &mut facts);
     Some((facts, expansion))
+}
+
+/// Keeps each role of a principal only on the first repo that has it. No policy gives a role on a repo.
+fn collapse_repos(facts: &mut AccessFacts) {
+    let mut listed: HashMap<String, Vec<String>> = HashMap::new();
+    let repos = facts.bindings.iter_mut().filter(|it| !it.repo.is_empty());
+    for PrincipalRoles { principal, direct, .. } in repos.flat_map(|it| &mut it.entries) {
+        let earlier = listed.entry(principal.clone()).or_default();
+        direct.retain(|role| !earlier.contains(role));
+        earlier.extend_from_slice(direct);
+    }
 }
 
 /// The report of a cluster lacks its members.

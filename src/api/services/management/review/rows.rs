@@ -183,6 +183,14 @@ pub(super) fn groups_with_findings(
     of_groups.filter(has_finding).map(|bound| bound.holder.to_owned()).collect()
 }
 
+/// Whether a token without an expiry is a finding. The agent and pachd each need one, but a second one
+/// belongs to somebody else.
+pub(super) fn has_spare_token(scope: RoleScope<'_>, robot: &ClusterRobot) -> bool {
+    let needs_one = scope != RoleScope::Muster
+        && [AGENT_ROBOT, PACHD_ROBOT].contains(&robot.principal.as_str());
+    robot.tokens_without_expiry > u32::from(needs_one)
+}
+
 pub(super) struct ClusterAccess<'a> {
     view: &'a View<'a>,
     scope: RoleScope<'a>,
@@ -389,12 +397,10 @@ impl<'a> ClusterAccess<'a> {
             row.tokens_expire_at = Some(Timestamp { seconds: robot.last_expiry, nanos: 0 });
         }
 
-        // The agent needs one token, but a second one belongs to somebody else.
-        let is_agent = self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT;
-        let is_of_pachd = self.scope != RoleScope::Muster && robot.principal == PACHD_ROBOT;
-        if robot.tokens_without_expiry > u32::from(is_agent || is_of_pachd) {
+        if has_spare_token(self.scope, robot) {
             ReviewFinding::TokenWithoutExpiry.add_to(row);
         }
+        let is_agent = self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT;
         let tokens =
             robot.tokens_without_expiry.saturating_add(u32::from(row.tokens_expire_at.is_some()));
         if is_agent && tokens > 1 {

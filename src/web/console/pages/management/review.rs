@@ -97,7 +97,9 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let from = context.get("from");
     let of_rows = ["principal", "view", "from", "members", "project", "repo", "since", "until"];
     let is_by_person = of_rows.into_iter().all(|name| context.get(name).trim().is_empty());
-    if !is_by_person {
+    if is_by_person {
+        request.collapse_repos = true;
+    } else {
         request.page_size = PAGE_SIZE;
     }
     let frame = context.frame("Access review", command(context, &request)).without_updates();

@@ -275,6 +275,32 @@ fn texts(response: &ListAccessResponse) -> BTreeSet<String> {
 }
 
 #[test]
+fn collapsed_repos_leave_one_row_for_each_role_of_a_principal_in_a_cluster() {
+    let mut world = World::new(2, 2, 4);
+    for _ in 0..200 {
+        let id = world.any_cluster();
+        world.toggle_role(&id, 100);
+    }
+    world.step(false);
+
+    let roles = |collapse_repos| {
+        let request = ListAccessRequest { collapse_repos, page_size: 7, ..<_>::default() };
+        let rows = world.list(request).rows.into_iter().map(|row| {
+            let place = if row.resource.starts_with("repo") { String::new() } else { row.resource };
+            (row.cluster, row.principal, row.role, row.through, place)
+        });
+        let mut rows: Vec<_> = rows.collect();
+        rows.sort();
+        rows
+    };
+    let all = roles(false);
+    let mut distinct = all.clone();
+    distinct.dedup();
+    assert!(distinct.len() < all.len());
+    assert_eq!(roles(true), distinct);
+}
+
+#[test]
 fn the_answer_about_a_time_equals_the_review_that_was_taken_then() {
     let mut world = World::new(1, 3, 4);
     let mut taken = Vec::new();
