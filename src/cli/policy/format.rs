@@ -167,6 +167,7 @@ pub(crate) struct PolicyJson<'a> {
     description: &'a str,
     take_over: bool,
     end: Option<String>,
+    declared: bool,
 }
 
 pub(crate) fn policy_json(policy: &AccessPolicy) -> PolicyJson<'_> {
@@ -179,6 +180,7 @@ pub(crate) fn policy_json(policy: &AccessPolicy) -> PolicyJson<'_> {
         description: &policy.description,
         take_over: policy.take_over,
         end: time_json(policy.end.as_ref()),
+        declared: policy.declared,
     }
 }
 

@@ -201,6 +201,29 @@ async fn files_and_commands_keep_to_their_own_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn files_own_what_was_exported_and_applied_unchanged() {
+    let admin = Administrator::start().await;
+    admin.ok("policy create readers --all --group all --role repoReader --yes");
+    admin.ok("silence create nightly -l team=hr --schedule @daily --for 1h --yes");
+    let exported = admin.ok("export policies maintenance");
+    admin.write("all.yaml", &exported);
+
+    admin.ok("diff -f all.yaml");
+    assert_eq!(admin.json("policy describe readers")["policy"]["declared"], false);
+    assert!(admin.ok("apply -f all.yaml").contains("No changes"));
+    assert_eq!(admin.json("policy describe readers")["policy"]["declared"], true);
+    assert_eq!(admin.ok("export policies maintenance"), exported);
+
+    let records = admin.ok("audit list --resource policy:readers -o json");
+    admin.ok("apply -f all.yaml");
+    assert_eq!(admin.ok("audit list --resource policy:readers -o json"), records);
+
+    admin.write("all.yaml", &exported.replace("team=hr", "team=lab"));
+    admin.ok("apply -f all.yaml --yes");
+    assert!(admin.ok("export maintenance").contains("team=lab"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_changed_connector_must_still_admit_an_administrator() {
     let admin = Administrator::start().await;
     let query = authorization_query("app", "openid email groups", &[]);

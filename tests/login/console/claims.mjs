@@ -37,7 +37,9 @@ export function claimScenarios(site, pictures) {
       assert.ok((await text(page)).toLowerCase().includes(words));
       assert.doesNotMatch(await text(page), /notified/i);
       await follow(page, page.locator(`main a[href="/console/incidents/${id}"]`).first());
-      assert.match(await text(page), /No receiver gets this incident/);
+      // Earlier scenarios create a receiver, unless this one runs alone.
+      const { receivers } = JSON.parse(await group.admin(['receiver', 'list', '-o', 'json']));
+      assert.match(await text(page), receivers.length ? /\d+ delivered, \d+ waiting/ : /No receiver gets this incident/);
     }),
 
     'console: an outdated form signs out': () => asRoot(async (page) => {

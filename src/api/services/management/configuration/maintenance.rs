@@ -22,6 +22,10 @@ impl Section for Maintenance {
 
     type Stored = MaintenanceWindow;
 
+    fn lacks_declaration(stored: &MaintenanceWindow) -> bool {
+        !stored.declared
+    }
+
     fn list(
         run: &DryRun<'_>,
         _: &IdentityService,

@@ -144,10 +144,51 @@ impl<'a, 'run> Planner<'a, 'run> {
         for (name, entry) in self.run.search.scan(entries.iter()) {
             self.plan_entry(name, entry, stored.get(name))?;
         }
-        if !K::STORES_DECLARATION && self.run.check_access(K::CHANGE).is_ok() {
-            self.plan_declarations(&entries, &stored);
+        if self.run.check_access(K::CHANGE).is_ok() {
+            if K::STORES_DECLARATION {
+                self.declare_unchanged(&entries, &stored);
+            } else {
+                self.plan_declarations(&entries, &stored);
+            }
         }
         Ok(Some(entries))
+    }
+
+    /// Writes the entries again that a command has created just as the files have them, as after an export.
+    fn declare_unchanged<K: Section>(
+        &mut self,
+        entries: &BTreeMap<String, K>,
+        stored: &BTreeMap<String, K::Stored>,
+    ) {
+        // Writing a policy would confirm the restored ones, although the plan shows no change.
+        if self.run.before.management().unconfirmed_restore().is_some() {
+            return;
+        }
+        for (name, entry) in entries {
+            let Some(stored) = stored.get(name).filter(|it| K::lacks_declaration(it)) else {
+                continue;
+            };
+            let checkpoint = self.run.checkpoint();
+            match entry.plan(&mut self.context::<K>(name, false), name, Some(stored)) {
+                Ok(Outcome::Change(change)) if change.fields.is_empty() => {
+                    self.planned.plan.declares_entries = true;
+                }
+                Ok(_) | Err(_) => self.run.return_to(checkpoint),
+            }
+        }
+    }
+
+    fn context<'b, K: Section>(&'b mut self, name: &'b str, is_preview: bool) -> Context<'b, 'run> {
+        let secrets: &BTreeMap<(&'b str, &'b str), _> = &self.secrets;
+        Context {
+            run: self.run,
+            identity: self.identity,
+            files: self.files,
+            is_preview,
+            secrets: Secrets(secrets.get(&(K::SECTION, name)).map_or(&[], Vec::as_slice)),
+            reported: self.reported.get(name).map_or(&[], Vec::as_slice),
+            connectors: &mut self.planned.connectors,
+        }
     }
 
     /// Without `prune`, an entry that these files lack may belong to other files, so it stays declared.
@@ -211,16 +252,7 @@ impl<'a, 'run> Planner<'a, 'run> {
         let is_preview = self.authorize::<K>()?;
         self.planned.uses_secrets |= K::HAS_SECRETS && !is_preview;
         let checkpoint = self.run.checkpoint();
-        let mut context = Context {
-            run: self.run,
-            identity: self.identity,
-            files: self.files,
-            is_preview,
-            secrets: Secrets(self.secrets.get(&(K::SECTION, name)).map_or(&[], Vec::as_slice)),
-            reported: self.reported.get(name).map_or(&[], Vec::as_slice),
-            connectors: &mut self.planned.connectors,
-        };
-        let outcome = entry.plan(&mut context, name, stored);
+        let outcome = entry.plan(&mut self.context::<K>(name, is_preview), name, stored);
         if !matches!(&outcome, Ok(Outcome::Change(change)) if !change.fields.is_empty()) {
             self.run.return_to(checkpoint);
         }

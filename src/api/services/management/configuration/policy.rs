@@ -27,6 +27,10 @@ impl Section for Policy {
 
     type Stored = AccessPolicy;
 
+    fn lacks_declaration(stored: &AccessPolicy) -> bool {
+        !stored.declared
+    }
+
     fn correct(state: &State, entries: &mut BTreeMap<String, Policy>, prunes: bool) -> Corrections {
         leavers::correct_policies(state, entries, prunes)
     }

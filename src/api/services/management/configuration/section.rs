@@ -26,6 +26,11 @@ pub(super) trait Section: Kind {
     /// An entry as the server has it, possibly with secrets.
     type Stored;
 
+    /// With `STORES_DECLARATION`, whether the entry does not say so yet.
+    fn lacks_declaration(_stored: &Self::Stored) -> bool {
+        false
+    }
+
     /// Takes released addresses out of the entries of the files.
     fn correct(
         _state: &State,
