@@ -260,7 +260,8 @@ impl State {
 
         let mut rehearsed = self.clone();
         for user in &ended.released {
-            let policy_steps = rehearsed.policy_steps(user, Successor::Nobody);
+            let policy_steps =
+                rehearsed.policy_steps(user, |policy| newer.successor_in(policy, user));
             rehearsed.execute_all(&policy_steps);
             steps.extend(policy_steps);
             // An agent that was away still has to withdraw the roles, and to hand them over.
@@ -268,6 +269,20 @@ impl State {
         }
         steps.extend(ended.offboardings.iter().cloned());
         steps
+    }
+
+    /// The new address of a user who has moved, if this state's policy names it.
+    fn successor_in(&self, policy: &str, user: &str) -> Successor<'_> {
+        let offboarding = self.management.offboardings().get(user);
+        let Some(present) = offboarding.and_then(|it| self.people().present_name(it)) else {
+            return Successor::Nobody;
+        };
+        let policy = self.management.policies().get(policy);
+        let mut principals = policy.into_iter().flat_map(|it| &it.definition.principals);
+        match principals.find(|name| UserName::are_same(name, &present)) {
+            Some(name) => Successor::NewAddress(name),
+            None => Successor::Nobody,
+        }
     }
 
     fn pending_withdrawals_of(&self, user: &str) -> Vec<Kind> {

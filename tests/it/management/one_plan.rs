@@ -204,7 +204,10 @@ async fn files_and_commands_keep_to_their_own_entries() {
 async fn files_own_what_was_exported_and_applied_unchanged() {
     let admin = Administrator::start().await;
     admin.ok("policy create readers --all --group all --role repoReader --yes");
-    admin.ok("silence create nightly -l team=hr --schedule @daily --for 1h --yes");
+    admin.with_roles("onCall,licenseAdmin", || {
+        admin.ok("silence create nightly -l team=hr --schedule @daily --for 1h --yes");
+        admin.ok("silence create deploy -l team=web --for 1h --yes");
+    });
     let exported = admin.ok("export policies maintenance");
     admin.write("all.yaml", &exported);
 
@@ -213,6 +216,11 @@ async fn files_own_what_was_exported_and_applied_unchanged() {
     assert!(admin.ok("apply -f all.yaml").contains("No changes"));
     assert_eq!(admin.json("policy describe readers")["policy"]["declared"], true);
     assert_eq!(admin.ok("export policies maintenance"), exported);
+    for (name, is_declared) in [("nightly", true), ("deploy", false)] {
+        let silence = admin.ok(&format!("silence describe {name}"));
+        assert_eq!(silence.contains("yes, so muster apply"), is_declared, "{silence}");
+        assert!(silence.contains("robot:"), "its author has changed: {silence}");
+    }
 
     let records = admin.ok("audit list --resource policy:readers -o json");
     admin.ok("apply -f all.yaml");

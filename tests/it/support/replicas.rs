@@ -475,3 +475,8 @@ pub(crate) fn starting_at(level: u32) -> (String, String) {
 }
 
 const LEVEL_VARIABLE: &str = "MUSTER_TEST_FEATURE_LEVEL";
+
+/// Whether the suite `deferred` runs this test at the previous feature level.
+pub(crate) fn is_deferred() -> bool {
+    std::env::var_os(LEVEL_VARIABLE).is_some()
+}

@@ -59,7 +59,7 @@ impl People<'_> {
     }
 
     /// None if the earlier owner has left, also after a move.
-    fn present_name(self, offboarding: &Offboarding) -> Option<String> {
+    pub(crate) fn present_name(self, offboarding: &Offboarding) -> Option<String> {
         if !offboarding.is_move {
             return None;
         }

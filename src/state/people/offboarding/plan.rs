@@ -87,7 +87,7 @@ impl State {
             steps.push(ChangeOffboarding { begun: Some(begun.with_begun(now)), ..change }.into());
         }
 
-        steps.extend(self.policy_steps(user, successor));
+        steps.extend(self.policy_steps(user, |_| successor));
         let handed_to = if mutant!(SuccessorIgnored) { "" } else { successor.name() };
         steps.push(withdrawal(user, handed_to, Vec::new()));
         // The caller may need these roles for the other steps.
@@ -111,7 +111,7 @@ impl State {
             return Vec::new();
         };
         let mut steps = vec![self.change_for_entries(user).into()];
-        steps.extend(self.policy_steps(user, Successor::Nobody));
+        steps.extend(self.policy_steps(user, |_| Successor::Nobody));
         if may_change_bindings {
             steps.extend(self.binding_steps(user, ""));
         }
@@ -154,7 +154,12 @@ impl State {
         ChangeOffboarding { user: user.to_owned(), added_entries, ..ChangeOffboarding::default() }
     }
 
-    pub(crate) fn policy_steps(&self, user: &str, successor: Successor<'_>) -> Vec<Kind> {
+    /// `successor_in` gets the name of a policy.
+    pub(crate) fn policy_steps<'a>(
+        &self,
+        user: &str,
+        successor_in: impl Fn(&str) -> Successor<'a>,
+    ) -> Vec<Kind> {
         // After a restore, an offboarding must not confirm the restored policies.
         let keep_newer = self.management.unconfirmed_restore().is_some();
         let mut steps = Vec::new();
@@ -164,7 +169,7 @@ impl State {
             }
             let mut policy = stored.definition.clone();
             policy.principals.retain(|it| !UserName::are_same(it, user));
-            if let Successor::NewAddress(name) = successor {
+            if let Successor::NewAddress(name) = successor_in(&policy.name) {
                 policy.principals.push(name.to_owned());
             }
             steps.push(if policy.principals.is_empty() {

@@ -1,7 +1,9 @@
 //! The rules that keep an address from its leaver's roles. `tests/it/management/people` combines them.
 
+use muster_log::CarriedOver;
 use muster_state::level::{self, Feature};
 use muster_state::people::offboarding::files::Meaning;
+use muster_state::people::offboarding::plan::Successor;
 
 use super::site::{Login, Site};
 
@@ -62,4 +64,30 @@ fn the_finalization_protects_a_released_address_without_a_new_owner() {
         assert_eq!(management.locks().is_locked(ANN), !has_new_owner);
         assert_eq!(management.offboardings().active(ANN).is_some(), !has_new_owner);
     }
+}
+
+#[test]
+fn a_restore_keeps_a_new_address_in_the_policies_that_still_name_it() {
+    const NEW: &str = "user:ann.lee@x";
+    let mut site = Site::new(level::NEWEST);
+    site.enter(Login::ldap("ann", "ann@x")).unwrap();
+    for name in ["kept", "left"] {
+        let policy = format!("policy {name} for={ANN},group:pay roles=repoReader");
+        assert_eq!(site.run(&policy), "done");
+    }
+    let backup = site.state().clone();
+
+    site.enter(Login::ldap("ann", "ann.lee@x")).unwrap();
+    let now = site.state().time();
+    for step in site.state().release_steps(ANN, Successor::NewAddress(NEW), now) {
+        assert_eq!(site.apply(step), "done");
+    }
+    site.run("policy left for=group:pay roles=repoReader");
+
+    let newest = std::mem::replace(&mut site.replica.state, backup);
+    site.run("restore-state");
+    site.replica.state.carry_over(Some(&newest), CarriedOver::default());
+    let policies = site.state().management().policies();
+    assert_eq!(policies.get("kept").unwrap().definition.principals, ["group:pay", NEW]);
+    assert_eq!(policies.get("left").unwrap().definition.principals, ["group:pay"]);
 }

@@ -138,11 +138,14 @@ async fn a_newcomer_waits_until_the_clusters_are_read_after_the_leaver() {
 async fn a_file_that_named_the_leaver_gives_nothing_to_the_next_owner() {
     let (site, provider) = start(1).await;
     assert!(signs_in(&site, &provider, "ann", "ann@example.com").await);
-    let apply = |principals: &str| {
+    let write = |principals: &str| {
         let policy = format!(
             "policies: {{pay: {{all: true, roles: [repoReader], principals: [{principals}]}}}}"
         );
         std::fs::write(site.admin.home().join("all.yaml"), policy).unwrap();
+    };
+    let apply = |principals: &str| {
+        write(principals);
         let code = site.admin.run(&words("apply -f all.yaml --yes")).code;
         (code, site.admin.ok(&words("export policies")).contains(ANN))
     };
@@ -161,5 +164,8 @@ async fn a_file_that_named_the_leaver_gives_nothing_to_the_next_owner() {
     assert!(signs_in(&site, &provider, "next", "ann@example.com").await);
     assert_eq!(apply(both), (7, false));
     assert_eq!(apply("'group:pay'"), (0, false));
+    write(both);
+    let plan = site.admin.ok(&words("apply -f all.yaml --dry-run"));
+    assert!(plan.contains("user:ann@example.com has a new owner"), "{plan}");
     assert_eq!(apply(both), (0, true));
 }

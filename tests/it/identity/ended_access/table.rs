@@ -8,6 +8,7 @@ use crate::identity::saml::idp::Idp;
 use crate::support::auth::who_am_i;
 use crate::support::mock_oidc_provider::MockOidcProvider;
 use crate::support::provider::{Browser, claims, userinfo};
+use crate::support::replicas;
 
 #[derive(Clone, Copy, Debug)]
 enum Way {
@@ -117,6 +118,10 @@ async fn end(way: Way, site: &Site, id_token: &Value) {
 async fn check_table(source: Source) {
     let site = Site::start(1, source).await;
     for (way, working, keeps_other) in TABLE {
+        // Before the finalization, this command cannot end ID tokens, and exits with 7.
+        if matches!(way, Way::RevokeSessionsOfUser) && replicas::is_deferred() {
+            continue;
+        }
         let (mut own, mut other) = (Credentials::get(&site).await, Credentials::get(&site).await);
         end(way, &site, &own.tokens["id_token"]).await;
         assert_eq!(own.working(&site).await, working, "{way:?}");

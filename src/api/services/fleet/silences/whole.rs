@@ -80,6 +80,11 @@ fn start_command(
         if given.maintenance.is_none() {
             silence.is_without_maintenance = !old.is_maintenance;
         }
+        // A file that only declares the silence does not take it from its author.
+        let declared = SilenceRecord { is_declared: true, ..old.record() };
+        if declared == (SilenceRecord { author: old.author.clone(), ..silence.clone() }) {
+            silence = declared;
+        }
     }
     Ok(log::StartMaintenance { window: Some(silence), if_version })
 }

@@ -22,8 +22,9 @@ impl Section for Maintenance {
 
     type Stored = MaintenanceWindow;
 
+    /// A colleague's temporary silence stays theirs, although an export has it.
     fn lacks_declaration(stored: &MaintenanceWindow) -> bool {
-        !stored.declared
+        !stored.declared && !ends_by_itself(stored)
     }
 
     fn list(
@@ -65,13 +66,16 @@ impl Section for Maintenance {
         name: &str,
         stored: &MaintenanceWindow,
     ) -> Result<Outcome, Status> {
-        let ends_by_itself = stored.schedule.is_empty() && stored.end.is_some();
-        if ends_by_itself && !stored.declared {
+        if ends_by_itself(stored) && !stored.declared {
             return Ok(Outcome::spare_temporary_entry());
         }
         delete(run, name)?;
         Ok(Outcome::deletion())
     }
+}
+
+fn ends_by_itself(silence: &MaintenanceWindow) -> bool {
+    silence.schedule.is_empty() && silence.end.is_some()
 }
 
 fn change(

@@ -68,7 +68,15 @@ impl Section for Policy {
             return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(policy.end))));
         }
         let new = Policy::of(&current.unwrap_or(policy));
-        Ok(Outcome::Change(Change::between(stored.map(Policy::of).as_ref(), &new)))
+        let mut change = Change::between(stored.map(Policy::of).as_ref(), &new);
+        // A mistaken `--prune` also counts as files without the address, so its repair must show this.
+        for name in &new.principals {
+            let is_added = stored.is_none_or(|it| !it.principals.contains(name));
+            if is_added && run.before.management().offboardings().get(name).is_some() {
+                change.notes.push(format!("{name} has a new owner, who gets these roles"));
+            }
+        }
+        Ok(Outcome::Change(change))
     }
 
     fn prune(run: &mut DryRun<'_>, name: &str, stored: &AccessPolicy) -> Result<Outcome, Status> {

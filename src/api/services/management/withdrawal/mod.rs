@@ -112,9 +112,10 @@ fn correct_warnings_about_files(effects: &mut Effects) {
     for warning in
         effects.warning_details.iter_mut().filter(|it| it.kind() == WarningKind::DeclaredInFile)
     {
-        warning.text = warning
-            .text
-            .replace(RESTORED_BY_APPLY, "remove the address there, or muster apply exits with 7");
+        warning.text = warning.text.replace(
+            RESTORED_BY_APPLY,
+            "remove or replace the address there, or muster apply exits with 7",
+        );
     }
     effects.warnings = effects.warning_details.iter().map(|it| it.text.clone()).collect();
 }
