@@ -15,8 +15,9 @@ from cluster import MUSTER, REPOSITORY, VERSION, until
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
 RELEASED_COMMIT = "be7ca9f5"
-RELEASED_LEVEL = 13
-LEVEL = 13
+LEVELS = dict(re.findall(r"pub const (FLOOR|NEWEST): u32 = (\d+);", (ROOT / "src/state/level.rs").read_text()))
+RELEASED_LEVEL = int(LEVELS["FLOOR"])
+LEVEL = int(LEVELS["NEWEST"])
 SHORT_DELAYS = {
     "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s", "shutdown-wait": "10s"},
 }
