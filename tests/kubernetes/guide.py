@@ -75,7 +75,7 @@ def sign_in(release):
 
     link = until("the link to the provider", find_link)[0]
     page = release.run(*browser, f"https://{HOST}{link}", f"https://{HOST}/console/access")
-    assert "<title>Overview" in page, re.sub(r"(<[^>]*>\s*)+", " ", page)
+    assert re.search(r"<title>(\(\d+\) )?Overview", page), re.sub(r"(<[^>]*>\s*)+", " ", page)
     assert "group:platform" in page
     assert USER["email"] in page
 
