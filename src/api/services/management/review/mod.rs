@@ -8,7 +8,7 @@ pub(super) mod own;
 mod past;
 mod rows;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::RefreshAccess;
 use muster_monitoring::schedule::COMMAND_BYTES;
@@ -230,7 +230,7 @@ fn facts_for(
 
 /// Keeps each role of a principal only on the first repo that has it. No policy gives a role on a repo.
 fn collapse_repos(facts: &mut AccessFacts) {
-    let mut listed: HashMap<String, Vec<String>> = HashMap::new();
+    let mut listed: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let repos = facts.bindings.iter_mut().filter(|it| !it.repo.is_empty());
     for PrincipalRoles { principal, direct, .. } in repos.flat_map(|it| &mut it.entries) {
         let earlier = listed.entry(principal.clone()).or_default();
