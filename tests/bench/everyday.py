@@ -1,6 +1,7 @@
 """Measures the operations of tests/bench/everyday.sh, and compares their costs in fleets of several sizes.
 
-Usage: everyday.py populate MUSTER USERS PORT DIRECTORY
+Usage: everyday.py add-wide-cluster MUSTER PORT DIRECTORY
+       everyday.py populate MUSTER USERS PORT DIRECTORY
        everyday.py measure MUSTER SERVER-PID PORT DIRECTORY > CLUSTERS.json
        everyday.py report CLUSTERS.json…
 """
@@ -290,7 +291,6 @@ def populate(client: Client, users: int, port: int, directory: Path) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", port + 25)
     for number in range(users):
         create_account(connection, issuer, f"bench.user{number}@company.example")
-    add_wide_cluster(client)
 
 
 def field(number: int, value: str | bytes) -> bytes:
@@ -456,6 +456,9 @@ def report(files: list[Path]) -> None:
 
 def main() -> None:
     match sys.argv[1:]:
+        case ["add-wide-cluster", muster, port, directory]:
+            token = Path(directory, "token").read_text().strip()
+            add_wide_cluster(Client(muster, int(port), token))
         case ["populate", muster, users, port, directory]:
             token = Path(directory, "token").read_text().strip()
             populate(Client(muster, int(port), token), int(users), int(port), Path(directory))

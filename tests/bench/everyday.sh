@@ -25,6 +25,8 @@ license=$("$muster" license issue --key "$work/license.key" --expires "$(date -d
 create_fleet() {
   local agents=("$muster" bench agents --token-file "$work/token" --target "127.0.0.1:$port" --warm-up 0)
   retry "$muster" policy list
+  # Its report is larger than a cluster's share of a large fleet, so it comes first.
+  python3 tests/bench/everyday.py add-wide-cluster "$muster" "$port" "$work"
   "${agents[@]}" --clients "$1" --connections "$(($1 / 10 + 1))" --users "$(($1 * 2000 / 300))" \
     --seconds "$agent_seconds" >"$work/load.log" 2>&1 || { cat "$work/load.log" >&2; exit 1; }
   retry "$muster" cluster update --text bench- --region eu --yes
